@@ -36,6 +36,9 @@ TIMEOUT_US = 60 * SECOND_US
 STATUSES = {"unauthorized": 403, "conflict": 409, "full": 503, "unavailable": 503}
 """HTTP status for each refusal reason; the default is 400."""
 
+type Respond = Callable[[OperationResult | Refused], tuple[int, str]]
+"""Makes the status and the text of a response from the leader's answer."""
+
 
 def status_of(reason: str) -> int:
     """Return the HTTP status for a refusal, as Mesos' operator API has it."""
@@ -55,11 +58,20 @@ class _ChangeRequest(Struct, eq=False):
     deadline_us: int
     success: int
     status_of: Callable[[str], int]
+    respond: Respond | None
     waiting: dict[OperationId, Message] = {}
-    problem: tuple[int, str] | None = None
+    response: tuple[int, str] | None = None
     contact: int = 0
     """The value of `Feed.contacts` when the request was sent."""
     repeat_at_us: int = 0
+
+    def response_to(self, answer: OperationResult | Refused) -> tuple[int, str] | None:
+        """Return the response that one answer calls for; None for the plain success."""
+        if self.respond is not None:
+            return self.respond(answer)
+        if isinstance(answer, OperationResult) and answer.ok:
+            return None
+        return self.status_of(answer.reason), answer.text
 
 
 class ChangeRequests:
@@ -80,6 +92,7 @@ class ChangeRequests:
         success: int = 200,
         status_of: Callable[[str], int] = status_of,
         key: str = "",
+        respond: Respond | None = None,
     ) -> None:
         """Send `messages` to the leader and respond once all are answered: with `success`, or with `status_of` the
         first refusal's reason.
@@ -88,7 +101,7 @@ class ChangeRequests:
         the protocol, or too many requests are pending.
 
         `key` is the client's idempotency key for a single message. A repeat with it has the same operation id at every
-        gateway, so it takes no further effect.
+        gateway, so it takes no further effect. `respond` replaces `success` and `status_of` for a single message.
         """
         access = self._mirror.access
         # With `as_client`, the process's own key is the client's.
@@ -112,7 +125,8 @@ class ChangeRequests:
             raise CallError(503, f"{len(self._change_requests)} requests wait for the leading master; try again later")
         if not self._change_requests:  # restarting a running timer would postpone the retries of earlier requests
             ctx.set_timer("requests", RETRY_US)
-        change = _ChangeRequest(replace(request, body=b"", headers={}), ctx.now_us + TIMEOUT_US, success, status_of)
+        bare = replace(request, body=b"", headers={})
+        change = _ChangeRequest(bare, ctx.now_us + TIMEOUT_US, success, status_of, respond)
         for message in messages:
             operation_id = keyed_id or OperationId(f"http-{ctx.rng.getrandbits(128):032x}")
             own = replace(message, operation_id=operation_id)
@@ -153,8 +167,7 @@ class ChangeRequests:
     def on_result(self, ctx: Context, _sender: Address, message: OperationResult) -> None:
         """Record the result of one message."""
         if change := self._change_requests.get(message.operation_id):
-            problem = None if message.ok else (change.status_of(message.reason), message.text)
-            self._done(ctx, message.operation_id, problem)
+            self._done(ctx, message.operation_id, change.response_to(message))
 
     def refused(self, ctx: Context, message: Refused) -> bool:
         """Handle a refusal and return whether it concerns a request. After a leader change the request stays
@@ -165,14 +178,14 @@ class ChangeRequests:
         if message.reason in ASK_ELSEWHERE:
             change.repeat_at_us = 0
         else:
-            self._done(ctx, message.operation_id, (change.status_of(message.reason), message.text))
+            self._done(ctx, message.operation_id, change.response_to(message))
         return True
 
-    def _done(self, ctx: Context, operation_id: OperationId, problem: tuple[int, str] | None) -> None:
+    def _done(self, ctx: Context, operation_id: OperationId, response: tuple[int, str] | None) -> None:
         change = self._change_requests.pop(operation_id, None)
         if change is None:
             return
         del change.waiting[operation_id]
-        change.problem = change.problem or problem
+        change.response = change.response or response
         if not change.waiting:
-            answer(ctx, change.request, *(change.problem or (change.success, "")))
+            answer(ctx, change.request, *(change.response or (change.success, "")))

@@ -6,7 +6,7 @@
     agents (task output) ─────────────────────────┘
     the leader, agents ─▶ reads (quotas, why, files, measured use) ─▶ shell/static, on request
     the history ─▶ listings, shell/reports ─▶ reads
-    a button ─▶ actions ─▶ the gateway's requests ─▶ the leader
+    a button ─▶ actions ─▶ the gateway's requests ─▶ the leader ─▶ action_answers
 
 Read `server` first. A browser gets a tile for every host, but only the rows of the view that it shows. All pages share
 one mirror and one poll, and take turns at asking for their problems (`pacing`).

@@ -3,25 +3,27 @@ the reader's own.
 
     POST /page/action?key=RANDOM    {"do": "scale", "id": FRAMEWORK_ID, "instances": 3}
 
+The response is the text that the same command prints; see `action_answers`.
 The key makes a repeat harmless: a browser sends a request again by itself if a kept connection breaks.
 `rights` only tells the browser which buttons to show.
 """
 
-from functools import partial
 from typing import Annotated, Literal, get_args
 
 import msgspec
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.features.gateway.answers import JSON, CallError, check_method
-from mesos_actor.features.gateway.change_requests import ChangeRequests, status_of
+from mesos_actor.features.gateway.change_requests import ChangeRequests
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.features.gateway.routes import query_of
+from mesos_actor.features.page.action_answers import Responder
+from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
 from mesos_actor.protocol.messages.clients import ChangeRequest, Instruct, KillByOperator
-from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
+from mesos_actor.protocol.messages.hosts import Cordon, CordonAgent, Drain, UncordonAgent
 from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.messages.scheduler import Teardown
 
@@ -33,8 +35,6 @@ MAX_INSTANCES = 1 << 31
 """The most instances that an action may ask for, only so that the number can be encoded. The service's scheduler
 applies the real limit.
 """
-NOT_FOUND = ("unknown-agent", "unknown-task", "removed")
-"""The leader's reasons that mean 404. It says `removed` also of a framework that it never knew."""
 _UNSET = OperationId("")
 """A placeholder id, which `ChangeRequests` replaces in each change request."""
 
@@ -54,6 +54,8 @@ class Action(msgspec.Struct, forbid_unknown_fields=True):
     instances: Annotated[int, msgspec.Meta(ge=0, le=MAX_INSTANCES)] | None = None
     version: int | None = None
     """For a rollback: the version that the reader saw. A second rollback would return to the bad version."""
+    cordon: Cordon | msgspec.UnsetType | None = msgspec.UNSET
+    """For a host: the cordon that the reader saw, so that the action undoes no colleague's unseen."""
     reason: _Text = ""
     deadline_s: Annotated[int, msgspec.Meta(ge=0, le=MAX_DEADLINE_S)] = 0
 
@@ -94,16 +96,24 @@ class Actions:
         action = _parsed(request.body)
         if action.do == "rollback":
             self._check_version(action)
+        if action.cordon is not msgspec.UNSET:
+            self._check_cordon(action)
         key = query_of(request).get("key", "")
-        statuses = partial(self._status_of, action)
-        self._change_requests.submit(ctx, request, [request_of(action)], status_of=statuses, key=key)
+        change = request_of(action)
+        responder = Responder(Visibility(self._mirror.state, request.principal), change)
+        self._change_requests.submit(ctx, request, [change], key=key, respond=responder.respond)
 
-    def _status_of(self, action: Action, reason: str) -> int:
-        """Return the HTTP status for a refusal. The leader says `unavailable` of every scheduler that it cannot reach,
-        whether or not the job exists.
-        """
-        is_gone = reason == "unavailable" and isinstance(request_of(action), Instruct) and self._is_unknown(action)
-        return 404 if is_gone or reason in NOT_FOUND else status_of(reason)
+    def _check_cordon(self, action: Action) -> None:
+        agent = self._mirror.state.agents.get(AgentId(action.id))
+        if agent is None or agent.row.cordon == action.cordon:
+            return
+
+        cordon = agent.row.cordon
+        state = "uncordoned"
+        if cordon is not None:
+            state = "cordoned" if cordon.drain is None else "draining"
+            state += cordon.reason and f" ({cordon.reason})"
+        raise CallError(409, f"{agent.row.info.hostname} has been changed meanwhile, and stays {state}")
 
     def _is_unknown(self, action: Action) -> bool:
         known = self._mirror.state.frameworks.get(FrameworkId(action.id))

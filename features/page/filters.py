@@ -7,7 +7,7 @@ from itertools import chain
 
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework
 from mesos_actor.features.jobs.selection import JobSelection
-from mesos_actor.features.page.lookups import is_named, tasks_of
+from mesos_actor.features.page.lookups import FAILURES, is_named, tasks_of
 from mesos_actor.features.page.scene import Scene
 from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.messages.watching import TaskRow
@@ -44,10 +44,13 @@ def state_of(task: TaskRow) -> str:
 
 
 def matching_tasks(scene: Scene, text: str) -> list[TaskRow]:
-    """Return the visible tasks that match all words of a filter: `state:`, `host:`, `role:`, `job:` (or `of:`) and
-    `has:` (a resource) with a value, or a part of the task's id, framework, role or host."""
+    """Return the visible tasks that match all words of a filter: `state:`, `host:`, `role:`, `owner:`, `job:` (or
+    `of:`) and `has:` (a resource) with a value, or a part of the task's id, framework, role, host or error."""
     found = [task for framework in scene.visibility.frameworks() for task in tasks_of(framework)]
     scene.scanned += len(found) // 4
+    # A batch queues tasks at hosts, and drops those that another host can start sooner. They have never run.
+    if "state:dropped" not in text.lower().split():
+        found = [task for task in found if task.state is not TaskState.DROPPED]
     for word in text.split()[:MAX_WORDS]:
         scene.scanned += len(found) + len(scene.visibility.state.frameworks) + len(scene.visibility.state.agents) // 4
         found = list(filter(_test(scene.visibility, word), found))
@@ -67,12 +70,17 @@ def _test(visibility: Visibility, word: str) -> Callable[[TaskRow], bool]:
         case "job" | "of":
             ids = {job.row.framework_id for job in visibility.frameworks() if is_named(job, value)}
             return lambda task: task.framework_id in ids
+        case "owner":
+            owned = {job.row.framework_id for job in visibility.frameworks() if job.row.info.principal == value}
+            return lambda task: task.framework_id in owned
         case "has":
             return lambda task: task.state not in TERMINAL and task.resources.scalar(value) > 0
 
     part = word.casefold()
     names = ((job.row.framework_id, job.row.info.name.casefold()) for job in visibility.frameworks())
     named = {key for key, name in chain(names, hosts.items()) if part in name}
-    return lambda task: (
-        task.framework_id in named or task.agent_id in named or part in f"{task.task_id} {task.role}".casefold()
-    )
+    return lambda task: task.framework_id in named or task.agent_id in named or part in _text_of(task).casefold()
+
+
+def _text_of(task: TaskRow) -> str:
+    return f"{task.task_id} {task.role} {task.history[-1][3] if task.state in FAILURES else ''}"

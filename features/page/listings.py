@@ -7,9 +7,9 @@ import msgspec
 from mesos_actor.features.gateway.answers import CallError
 from mesos_actor.features.jobs.summary import CRON_LABEL
 from mesos_actor.features.page.filters import has_words
-from mesos_actor.features.page.lookups import FAILURES, UNSET, mirror_job, mirror_task
+from mesos_actor.features.page.lookups import ASKING, FAILURES, UNSET, mirror_job, mirror_task
 from mesos_actor.features.page.scene import DEFAULT_ROWS, Query, Scene, number
-from mesos_actor.features.page.views import framework_row, task_row
+from mesos_actor.features.page.views import job_rows, task_row
 from mesos_actor.protocol.messages import questions
 from mesos_actor.protocol.messages.history import ENDED_JOBS, QueryHistory
 from mesos_actor.protocol.task_state import TaskState
@@ -46,18 +46,24 @@ def list_jobs(scene: Scene, query: Query, answer: questions.QueryResult) -> Json
     ended = [mirror_job(msgspec.json.decode(row)) for row in answer.rows]
     ended = [job for job in ended if has_words(job, query.get("words", ""))]
     by_id = {job.row.framework_id: job for job in (*reversed(jobs[-DEFAULT_ROWS:]), *ended)}
-    return {"rows": [framework_row(scene, job) for job in by_id.values()], "next": answer.next}
+    rows = job_rows(scene, list(by_id.values()))
+    return {"rows": rows, "next": answer.next, "is_preliminary": scene.finder.obstacle == ASKING}
 
 
 def ask_for_tasks(query: Query) -> QueryHistory:
-    """Return the query for one page of a job's tasks. Raises CallError for an unknown state."""
+    """Return the query for one page of a job's tasks, or of all jobs' tasks with the id `task`. Raises CallError for
+    an unknown state."""
     state = query.get("state", "")
     if state not in _STATES:
         raise CallError(400, f"state: give one of {', '.join(filter(None, _STATES))}")
 
     match = {"framework_id": query.get("id", ""), "state": _STATES[state]}
-    match |= {name: query[name] for name in ("hostname", "words") if query.get(name)}
-    return QueryHistory(UNSET, "tasks", match, after=query.get("after", ""), limit=DEFAULT_ROWS)
+    if "task" in query:
+        match = {"task_id": query["task"]}
+    match |= {name: query[name] for name in ("hostname", "instance", "words") if query.get(name)}
+    return QueryHistory(
+        UNSET, "tasks", match, after=query.get("after", ""), limit=number(query, "limit", DEFAULT_ROWS, DEFAULT_ROWS)
+    )
 
 
 def list_tasks(scene: Scene, _query: Query, answer: questions.QueryResult) -> JsonObject:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework
 from mesos_actor.features.history.job_filter import is_number
-from mesos_actor.features.jobs.summary import CRON_LABEL
+from mesos_actor.features.jobs.summary import CRON_LABEL, instance_of
 from mesos_actor.features.page.pacing import Pacer
 from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.backoff import Backoff
@@ -36,7 +36,7 @@ from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
 from mesos_actor.protocol.messages.history import ENDED_JOBS, QueryHistory
 from mesos_actor.protocol.messages.jobs import KIND_LABEL, ReadJob
 from mesos_actor.protocol.messages.page import AskOnBehalf
-from mesos_actor.protocol.messages.questions import Query, QueryResult, Refused
+from mesos_actor.protocol.messages.questions import MAX_PAGE, Query, QueryResult, Refused
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.messages.watching import FrameworkRow, TaskRow
 from mesos_actor.protocol.ownership import TRUSTED
@@ -244,9 +244,10 @@ class Finder:
         self.obstacle = self.obstacle or lookup.obstacle
         return lookup.rows
 
-    def follow(self, what: str, **match: str) -> list[Any] | None:
+    def follow(self, what: str, limit: int = MAX_PAGE, /, **match: str) -> list[Any] | None:
         """Return the first page of a query that is repeated while the view is open; None without a current answer."""
-        lookup = self._lookups.look_up(self._visibility, Query(UNSET, what, match), self._now_us, may_be_final=False)
+        question = Query(UNSET, what, match, limit=limit)
+        lookup = self._lookups.look_up(self._visibility, question, self._now_us, may_be_final=False)
         self.obstacle = self.obstacle or lookup.obstacle
         return lookup.rows if self._now_us < lookup.fresh_until_us else None
 
@@ -257,6 +258,8 @@ class Finder:
             return state.frameworks[FrameworkId(name)]
 
         named = [framework for framework in self._visibility.frameworks() if is_named(framework, name)]
+        named_ids = {framework.row.framework_id for framework in named}
+        named = [job for job in named if job.row.info.labels.get(CRON_LABEL) not in named_ids]  # runs have its name
         is_id = state.master is not None and name.startswith(f"{state.master.cluster_id}-")
         if not (is_id or is_number(name) or _are_shared(named)):
             own = [framework for framework in named if framework.row.info.principal == self._owner]
@@ -276,6 +279,18 @@ class Finder:
         if known := [task for task in tasks_of(job) if task.task_id == task_id]:
             return max(known, key=lambda task: task.number)
         return next((task for task in self._read_tasks(job, task_id=task_id) if task.task_id == task_id), None)
+
+    def find_later_attempt(self, job: MirroredFramework, task: TaskRow) -> TaskRow | None:
+        """Return the newest task of the same instance, unless that is `task`."""
+        if not task.place or task.state is TaskState.FINISHED:
+            return None
+
+        instance = instance_of(task.task_id)
+        known = [other for other in tasks_of(job) if instance_of(other.task_id) == instance]
+        newest = max(
+            known or self._read_tasks(job, instance=instance), key=lambda other: other.launched_us, default=task
+        )
+        return newest if newest.launched_us > task.launched_us else None
 
     def choose_task(self, job: MirroredFramework) -> TaskRow | None:
         """The task whose output a job's page shows: the oldest live one, else the last that failed, else the last."""

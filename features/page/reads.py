@@ -4,7 +4,8 @@ agent, made when a page asks for it.
     GET /page/read?what=definition|actors|addresses|place|why|dependents|report&id=JOB
     GET /page/read?what=launch|curve|files|file&id=JOB&task=TASK&path=…&after=…&offset=…
     GET /page/read?what=jobs&name|numbers|owner|state|cron_ids|words=…&live&limit=…&after=…
-    GET /page/read?what=tasks&id=JOB&state|hostname|words=…&after=…
+    GET /page/read?what=tasks&id=JOB&state|hostname|instance|words=…&limit=…&after=…
+    GET /page/read?what=tasks&task=TASK&limit=…
     GET /page/read?what=usage|why|problems&host=AGENT
     GET /page/read?what=queue|timeline|shares|quotas|pools/list
 
@@ -284,4 +285,7 @@ def _submitted(data: bytes) -> object:
 
 def _shown(kind: str, data: bytes) -> object:
     shown = msgspec.json.decode(data)
-    return shown["actors"] if kind == "actors" else {"text": definition_text(kind, shown["spec"])}
+    if kind == "actors":
+        return shown["actors"]
+    times = {key: shown[key] for key in ("runs", "owed", "owes_more") if kind == "cron" and key in shown}
+    return {"text": definition_text(kind, shown["spec"]), **times}

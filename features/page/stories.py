@@ -1,7 +1,8 @@
 """Groups the cluster's events into stories for the web page: an event, and below it the events that followed from it.
 
 The journal does not link its events. The links follow from how the leader works: an agent's tasks are lost because the
-agent is, and agents register again because a leader was elected. Events of one kind in a story are counted together.
+agent is, and agents register again because a leader was elected. Events of one kind in a story are counted together,
+but the tasks of each job by themselves.
 """
 
 import re
@@ -70,20 +71,29 @@ _OUTCOMES = {
 
 
 class Story(Struct):
-    """A group of related events of the cluster: a cause and its consequences. A step is the events of one kind, and the
-    first step is the cause. `events` has all events in order.
+    """A group of related events of the cluster: a cause and its consequences. A step is the events that share a line,
+    and the first step is the cause. `events` has all events in order.
     """
 
-    steps: dict[str, list[Event]] = {}
+    steps: dict[tuple[str, str], list[Event]] = {}
     events: list[Event] = []
 
     def add(self, event: Event) -> None:
         self.events.append(event)
-        self.steps.setdefault(event["kind"], []).append(event)
+        self.steps.setdefault(_step_of(event), []).append(event)
 
     def describe(self, name_of: Callable[[str], str]) -> list[Event]:
         """Return for each step one of its events, with the step's `text`, `count` and times. `name_of` names a job."""
         return [_describe(same, name_of, is_effect=at > 0) for at, same in enumerate(self.steps.values())]
+
+    def describe_each(self, events: Iterable[Event], name_of: Callable[[str], str]) -> list[Event]:
+        """Like `describe`, but with a step for each of these events of the story."""
+        cause = _step_of(self.events[0])
+        return [_describe([event], name_of, is_effect=_step_of(event) != cause) for event in events]
+
+    def step_at(self, position: str) -> list[Event]:
+        """Return the events that share a step with the one at this position, if the story has that."""
+        return next((self.steps[_step_of(event)] for event in self.events if event["position"] == position), [])
 
     @property
     def last_us(self) -> int:
@@ -92,14 +102,19 @@ class Story(Struct):
     @property
     def is_routine(self) -> bool:
         """Whether the story is only about work that began, or ended as it should."""
-        return _ROUTINE.issuperset(self.steps) and not any(event["cause"].startswith("failed") for event in self.events)
+        return all(event["kind"] in _ROUTINE and not event["cause"].startswith("failed") for event in self.events)
+
+
+def _step_of(event: Event) -> tuple[str, str]:
+    return event["kind"], event["framework_id"] if event["task_id"] else ""
 
 
 def _describe(same: list[Event], name_of: Callable[[str], str], is_effect: bool) -> Event:
-    shown = same[-1] if same[0]["task_id"] else same[0]  # the newest task is the one whose output is wanted
-    has_several_causes = shown["task_id"] and any(event["cause"] != shown["cause"] for event in same)
+    shown = same[-1] if same[0]["task_id"] else same[0]
+    has_several_causes = any(event["cause"] != shown["cause"] for event in same)
     step = shown | {
         "count": len(same),
+        "is_effect": is_effect,
         "cause": "" if has_several_causes else shown["cause"],
         "hosts": len({event["agent_id"] for event in same}),
         "frameworks": len({event["framework_id"] for event in same}),
@@ -186,7 +201,7 @@ class _Teller:
         if recent := [story for story in causes if story is not None and time_us - story.last_us < QUIET_US]:
             return max(recent, key=lambda story: story.events[0]["time_us"])
         same = self._latest.get(("", kind)) if event["agent_id"] and not framework_id else None
-        return same if same and time_us - same.steps[kind][-1]["time_us"] < TOGETHER_US else None
+        return same if same and time_us - same.steps[_step_of(event)][-1]["time_us"] < TOGETHER_US else None
 
     def _first(self) -> Story | None:
         """The story of the cluster's first election, after which no framework returns."""

@@ -26,6 +26,7 @@ MAX_ATTRIBUTE_CHARS = 200
 """Limit on the text of a host's attributes in its tile."""
 _INDEX = {name: index for index, name in enumerate(KINDS)}
 _MARK = "page"
+_LOST = ("unreachable", "gone")
 
 Load = list[int]
 """Thousandths of each of KINDS, and then the number of tasks."""
@@ -84,7 +85,7 @@ def by_role(loads: Iterable[tuple[str, Load]], visibility: Visibility) -> dict[s
 
 def host_state(row: AgentRow) -> str:
     """One word: `active`, `unhealthy`, `disconnected`, `unreachable`, `gone`, `cordoned`, `draining` or `drained`."""
-    if row.state in ("unreachable", "gone"):
+    if row.state in _LOST:
         return row.state
     if row.drained:
         return "drained"
@@ -103,6 +104,9 @@ class Tiles:
     def __init__(self) -> None:
         self.tiles: dict[AgentId, Tile] = {}
         self.roles: dict[str, Load] = {}
+        """What is held on the connected hosts, which are those that `status` counts."""
+        self.away: dict[str, Load] = {}
+        """The same for the hosts that do not answer. Their tasks still count for their jobs."""
         self._epoch = 0
         """Changes when a tile is removed, so that browsers get all tiles again."""
         self._version = 0
@@ -138,8 +142,9 @@ class Tiles:
             self._epoch = now_us
 
     def _count(self, tile: Tile, sign: int) -> None:
+        sums = self.roles if tile.row.state == "active" else self.away
         for (_, role), load in tile.loads.items():
-            add(self.roles, role, load, sign)
+            add(sums, role, load, sign)
 
     def cursor(self, visibility: Visibility) -> str:
         """Names the present tiles as `visibility` shows them."""
@@ -211,10 +216,11 @@ MAX_ROLES = 100
 
 
 class Sample(NamedTuple):
-    """The cluster's use of resources by role at one time."""
+    """The cluster's use of resources by role at one time, and its capacity then."""
 
     time_us: int
     roles: dict[str, Load]
+    capacity: Load
 
 
 class Usage:
@@ -233,12 +239,13 @@ class Usage:
             self.measured_since_us = now_us
             self.hour.extend(_reconstructed(state, now_us))
             self.day.extend(list(self.hour)[:: COARSE_US // SAMPLE_US])
-        self.hour.append(Sample(now_us, _largest(tiles.roles)))
+        capacity = _capacity(tile.row for tile in tiles.tiles.values() if tile.row.state == "active")
+        self.hour.append(Sample(now_us, _largest(tiles.roles), capacity))
         if not self.day or now_us - self.day[-1].time_us >= COARSE_US:
             self.day.append(self.hour[-1])
 
     def series(self, visibility: Visibility, kind: int, of_day: bool) -> dict[str, Any]:
-        """Return `times` in seconds, and for each role its amounts of the resource `KINDS[kind]` at these times."""
+        """Return `times` in seconds, and the `capacity` and each role's use of the resource `KINDS[kind]` then."""
         samples = self.day if of_day else self.hour
         roles: dict[str, list[float]] = {}
         for index, sample in enumerate(samples):
@@ -249,7 +256,15 @@ class Usage:
                         roles[shown] = [0] * len(samples)
                     roles[shown][index] += load[kind] / MILLI
         times = [sample.time_us // SECOND_US for sample in samples]
-        return {"times": times, "roles": roles, "measured_since_us": self.measured_since_us}
+        capacity = [sample.capacity[kind] / MILLI for sample in samples]
+        return {"times": times, "roles": roles, "capacity": capacity, "measured_since_us": self.measured_since_us}
+
+
+def _capacity(hosts: Iterable[AgentRow]) -> Load:
+    capacity = [0, 0, 0, 0]
+    for row in hosts:
+        _add_resources(capacity, row.info.resources)
+    return capacity
 
 
 def _largest(roles: dict[str, Load]) -> dict[str, Load]:
@@ -262,7 +277,8 @@ def _largest(roles: dict[str, Load]) -> dict[str, Load]:
 
 
 def _reconstructed(state: MirroredState, now_us: int) -> list[Sample]:
-    """Samples of the last hour from the launch and end times of the known tasks. Forgotten tasks are missing."""
+    """Samples of the last hour from the launch and end times of the known tasks. Forgotten tasks are missing.
+    The leader does not know when a host first came, so each host counts until it was lost."""
     start_us = now_us - HOUR_SAMPLES * SAMPLE_US
     steps: list[dict[str, Load]] = [{} for _ in range(HOUR_SAMPLES + 1)]
 
@@ -274,11 +290,19 @@ def _reconstructed(state: MirroredState, now_us: int) -> list[Sample]:
         add(step_at(task.launched_us), task.role, load)
         if task.place:
             add(step_at(task.updated_us), task.role, load, -1)
+
+    hosts = [agent.row for agent in state.agents.values()]
+    kept = _capacity(row for row in hosts if row.state not in _LOST)
+    lost = [(row.since_us, _capacity([row])) for row in hosts if row.state in _LOST and row.since_us > start_us]
     samples: list[Sample] = []
     roles: dict[str, Load] = {}
     for index, step in enumerate(steps[:-1]):
         for role, load in step.items():
             add(roles, role, load)
         if roles or samples:
-            samples.append(Sample(start_us + index * SAMPLE_US, _largest(roles)))
+            time_us = start_us + index * SAMPLE_US
+            capacity = [
+                sum(parts) for parts in zip(kept, *(load for end_us, load in lost if end_us > time_us), strict=True)
+            ]
+            samples.append(Sample(time_us, _largest(roles), capacity))
     return samples

@@ -4,7 +4,7 @@
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from heapq import nlargest, nsmallest
 from itertools import batched, chain
 
@@ -15,6 +15,7 @@ from mesos_actor.actors.master_parts.access.visibility import restricted_agent
 from mesos_actor.actors.master_parts.inspection.queries import held_by
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.features.history.job_filter import MAX_VALUES
+from mesos_actor.features.job_client.later_runs import MAX_LATER_JOBS, find_reruns, rerun_filters, unfinished_batches
 from mesos_actor.features.jobs import summary as jobs
 from mesos_actor.features.page.filters import MAX_WORDS, has_words, matching_tasks, parse_job_filter, state_of
 from mesos_actor.features.page.lookups import FAILURES, is_named, mirror_job, tasks_of
@@ -29,6 +30,7 @@ from mesos_actor.protocol.messages.jobs import KIND_LABEL
 from mesos_actor.protocol.messages.jobs import KINDS as JOB_KINDS
 from mesos_actor.protocol.messages.watching import TaskRow
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
+from mesos_actor.protocol.task_state import TaskState
 lazy from mesos_actor.protocol.rows import JsonObject
 lazy from mesos_actor.protocol.rows.jobs import JobStanding
 
@@ -77,7 +79,21 @@ def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> JsonObject:
     failed = newest(MAX_FAILED_FIRST, (task for task in ended if task.state in FAILURES))
     rest = newest(limit, ended) if len(live) < limit else ()
     shown = {task.number: task for task in chain(wrong[:limit], failed, live[:limit], rest)}
-    return {"total": len(tasks), "rows": [task_row(scene.visibility, task) for task in list(shown.values())[:limit]]}
+    return {"total": len(tasks), "rows": [_listed_task(scene, task) for task in list(shown.values())[:limit]]}
+
+
+def _listed_task(scene: Scene, task: TaskRow) -> JsonObject:
+    """The task's row, which says if the mirror has a later attempt of its instance that has finished."""
+    row = task_row(scene.visibility, task)
+    job = scene.visibility.state.frameworks.get(task.framework_id)
+    if job is None or kind_of(job) != "batch" or not task.place or task.state is TaskState.FINISHED:
+        return row
+
+    if "page-finished" not in job.made:
+        scene.scanned += len(job.ended)
+        finished = (other for other in job.ended.values() if other.state is TaskState.FINISHED)
+        job.made["page-finished"] = {jobs.instance_of(other.task_id): other.number for other in finished}
+    return row | {"is_made_good": job.made["page-finished"].get(jobs.instance_of(task.task_id), 0) > task.number}
 
 
 def tasks(scene: Scene, query: Query) -> Parts:
@@ -104,6 +120,8 @@ def task(scene: Scene, query: Query) -> Parts:
         "all_resources": found.resources.with_units(),
         "history": found.history,
     }
+    if kind_of(framework) in ("batch", "service") and (later := scene.finder.find_later_attempt(framework, found)):
+        row["later"] = task_row(scene.visibility, later)
     return {"view": {"task": row}}
 
 
@@ -144,6 +162,7 @@ def summary(scene: Scene) -> Parts:
         "problem_count": len(problems or ()),
         "capacity": [scene.polls.resources.get(name, 0) for name in KINDS],
         "used": [scene.polls.used.get(name, 0) for name in KINDS],
+        "away": [sum(parts) for parts in zip([0, 0, 0], *map(amounts, scene.tiles.away.values()), strict=True)],
         "roles": {role: amounts(load) for role, load in roles[:MAX_ROLES]},
     }
     return {"summary": row}
@@ -166,7 +185,7 @@ def overview(scene: Scene, query: Query) -> Parts:
             visibility.frameworks(), key=lambda framework: framework.row.unregistered_us or scene.now_us, reverse=True
         )
         scene.scanned += len(found) + 10 * sum(len(tile.loads) for tile in scene.tiles.tiles.values())
-        view["jobs"] = [framework_row(scene, framework) for framework in found[:MAX_JOBS]]
+        view["jobs"] = job_rows(scene, found[:MAX_JOBS])
         view["shares"] = [_shares(visibility, tile) for tile in scene.tiles.tiles.values()]
     return {"view": view, "usage": _usage(scene, query)}
 
@@ -209,28 +228,38 @@ def _about(scene: Scene, field: str, value: str) -> JsonObject:
 
 
 def events(scene: Scene, query: Query) -> Parts:
-    """The stories near the time `at_s` with an event that has all words of `q`, in the text that the list shows or in
-    its own fields. `all` adds the routine."""
+    """The stories with an event that has all words of `q`, in the text that the list shows or in its own fields. `all`
+    adds the routine. With `at_s` or `step`, each event has a line: those near that time, or those that share a line
+    with the event at that position."""
     words = query.get("q", "").casefold().split()[:MAX_WORDS]
     at_us = number(query, "at_s", 0, 1 << 40) * SECOND_US
+    position = query.get("step", "")
     name_of = scene.visibility.name_of
-    scene.scanned += ROWS_PER_EVENT * len(scene.polls.events) if words else 0
+    scene.scanned += ROWS_PER_EVENT * len(scene.polls.events) if words or at_us else 0
 
     def matches(event: Event, shown: str) -> bool:
-        if at_us and abs(event["time_us"] - at_us) > AROUND_US:
-            return False
         job = event["framework_id"] and name_of(event["framework_id"])
         searched = " ".join((shown, event["kind"], event["hostname"], event["task_id"], event["cause"], job)).casefold()
         return all(word in searched for word in words)
 
     def wanted(story: Story) -> bool:
-        if not (words or at_us):
+        if not words:
             return bool(query.get("all")) or not story.is_routine
         steps = zip(story.steps.values(), story.describe(name_of), strict=True)
         return any(matches(event, step["text"]) for same, step in steps for event in same)
 
-    oldest_us = scene.polls.events[0]["time_us"] if scene.polls.events else 0
-    return {"view": _stories(scene, wanted, limit_of(query)) | {"oldest_us": oldest_us}}
+    def single_steps(story: Story) -> list[Event]:
+        chosen = story.step_at(position) if position else story.events
+        near = [event for event in chosen if not at_us or abs(event["time_us"] - at_us) <= AROUND_US]
+        return [step for step in story.describe_each(near, name_of) if matches(step, step["text"])]
+
+    view: JsonObject = {"oldest_us": scene.polls.events[0]["time_us"] if scene.polls.events else 0}
+    if not (at_us or position):
+        return {"view": view | _stories(scene, wanted, limit_of(query))}
+
+    scene.scanned += ROWS_PER_EVENT * len(scene.polls.events)
+    found = sorted(filter(None, map(single_steps, stories(scene.events()))), key=lambda steps: -steps[0]["time_us"])
+    return {"view": view | {"stories": found[: limit_of(query)], "story_count": len(found)}}
 
 
 # -- frameworks -------------------------------------------------------------------------------------------------------
@@ -287,15 +316,30 @@ def framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
         "tasks": job["tasks"],
         "used": amounts(load_of(_used(scene, framework))),
         "cron_id": row.info.labels.get(jobs.CRON_LABEL, ""),
+        "scheduled": row.info.labels.get(jobs.SCHEDULED_LABEL, ""),
+        "run": row.info.labels.get(jobs.RUN_LABEL, ""),
         # A job ends before its last report, so only `read_report` has the final counts.
         "progress": asdict(row.progress) if row.progress and not row.unregistered_us else None,
         "first_report": row.first_report,
     }
 
 
+def job_rows(scene: Scene, listed: Sequence[MirroredFramework]) -> list[JsonObject]:
+    """The rows of a list of jobs. `rerun_as` is the number of the job that has run one again. The history tells that a
+    moment later, and until then `scene.finder` has an obstacle."""
+    reruns = {}
+    if unfinished := unfinished_batches(map(_standing, listed)):
+        scene.scanned += len(scene.visibility.state.frameworks)
+        others = list(map(_standing, scene.visibility.frameworks()))
+        for match in rerun_filters(unfinished):
+            others += scene.finder.follow(ENDED_JOBS, MAX_LATER_JOBS, **match) or ()
+        reruns = find_reruns(unfinished, others)
+    return [framework_row(scene, job) | {"rerun_as": reruns.get(job.row.framework_id)} for job in listed]
+
+
 def _job_list(scene: Scene, found: list[MirroredFramework]) -> Parts:
     scene.scanned += 10 * len(scene.visibility.state.frameworks)
-    return {"view": {"frameworks": [framework_row(scene, job) for job in found[-MAX_ROWS:]], "total": len(found)}}
+    return {"view": {"frameworks": job_rows(scene, found[-MAX_ROWS:]), "total": len(found)}}
 
 
 def frameworks(scene: Scene, query: Query) -> Parts:
@@ -374,14 +418,16 @@ def host(scene: Scene, query: Query) -> Parts:
     ]
     scene.scanned += len(ended) // 4
     tasks = [task for task in found.tasks.values() if scene.visibility.sees(task.framework_id)]
-    tasks += [task for task in ended if task.agent_id == row.agent_id]
+    tasks += [task for task in ended if task.agent_id == row.agent_id and task.state is not TaskState.DROPPED]
     described = {
         "id": row.agent_id,
         "number": id_number(row.agent_id),
         "name": info.hostname,
         "state": host_state(row),
         "address": node_of(info.address).removeprefix("tcp://"),
-        "resources": str(restricted_agent(scene.visibility.state.access, row, scene.visibility.principal).total),
+        "resources": restricted_agent(
+            scene.visibility.state.access, row, scene.visibility.principal
+        ).total.with_units(),
         "attributes": [str(attribute) for attribute in info.attributes],
         "version": info.version,
         "isolation": info.isolation,
@@ -420,7 +466,7 @@ def _custom(scene: Scene) -> list[JsonObject]:
             "capacity": scene.polls.resources[name],
             "used": scene.polls.used.get(name, 0),
             "holders": [
-                {"id": holder.row.framework_id, "name": holder.row.info.name, "amount": milli / MILLI}
+                framework_row(scene, holder) | {"amount": milli / MILLI}
                 for holder, milli in holders.most_common(MAX_HOLDERS)
             ],
             "holder_count": len(holders),
@@ -457,16 +503,19 @@ def masters(scene: Scene, _query: Query) -> Parts:
 
 
 def search(scene: Scene, query: Query) -> Parts:
-    """The first frameworks and tasks that match `q`. The browser searches the hosts itself."""
+    """The first frameworks and tasks that match the filter `q`. The browser searches the hosts itself."""
     text = query.get("q", "").strip()
+    selection, words = parse_job_filter(text)
     named = [
-        job
-        for job in scene.visibility.frameworks()
-        if is_named(job, text) or text.casefold() in job.row.info.name.casefold()
+        job for job in scene.visibility.frameworks() if selection.has_live(_standing(job)) and has_words(job, words)
     ]
-    named.sort(key=lambda job: (not is_named(job, text), bool(job.row.unregistered_us)))
+    named.sort(key=lambda job: (not is_named(job, words), bool(job.row.unregistered_us)))
     found = matching_tasks(scene, text)
-    tasks = nsmallest(MAX_FOUND, found, key=lambda task: (task.task_id != text, bool(task.place), -task.number))
+    tasks = nsmallest(
+        MAX_FOUND,
+        found,
+        key=lambda task: (words not in (task.task_id, jobs.instance_of(task.task_id)), bool(task.place), -task.number),
+    )
     view = {
         "frameworks": [framework_row(scene, framework) for framework in named[:MAX_FOUND]],
         "job_count": len(named),

@@ -28,8 +28,8 @@ QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {
         "password authentication failed",
     ),
     "Why does ranking lack instances?": (("text=/ranking has/",), "holds"),
-    "Who holds the GPUs?": (("nav >> text=Roles", "button:text('GPUs')"), "speech-training\t176"),
-    "What changed a moment ago?": (("nav >> text=Events", ("[type=time]", NOW)), "from 300 to 320 instances"),
+    "Who holds the GPUs?": (("nav >> text=Roles", "button:text('GPUs')"), "\t176\t"),
+    "What changed a moment ago?": (("nav >> text=Events", ("[type=datetime-local]", NOW)), "from 300 to 320 instances"),
     "Which host is broken, and how?": (
         ("text=lab-3 fails every task", ".list [data-row]"),
         "Stale file handle",
@@ -54,7 +54,7 @@ def answer_questions(page: Page) -> list[str]:
                 if isinstance(step, str):
                     page.click(step)
                 else:
-                    page.fill(step[0], time.strftime("%H:%M") if step[1] == NOW else step[1])
+                    page.fill(step[0], time.strftime("%Y-%m-%dT%H:%M") if step[1] == NOW else step[1])
             page.wait_for_function("text => document.querySelector('main').innerText.includes(text)", arg=expected)
             print(f"{question} {len(steps)} steps, {time.monotonic() - started_s:.1f} s: {expected!r}")
         except Error as error:

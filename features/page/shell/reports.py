@@ -69,7 +69,8 @@ class _DrawnTask(msgspec.Struct):
 
 
 class _Rerun(msgspec.Struct):
-    """Instances of one group that the later job `number` has run again, and how they stand there."""
+    """Instances of one group that the later job `number` has run again, and how they stand there. With the
+    job's own number: its finished instances, whose other attempts were made good."""
 
     number: int
     group: str
@@ -177,7 +178,8 @@ class ReportPort:
             job = await latest_run(client, jobs[0])
             report = await read_report(client, job, rights)
             drawn = await _read_drawn(client, job, rights)
-            reruns = await _read_reruns(client, job) if job["number"] < report.number else []
+            may_have_retried = report.instances.get("finished") and report.totals.finished < report.totals.ended
+            reruns = await _read_reruns(client, job) if job["number"] < report.number or may_have_retried else []
         return msgspec.json.encode({"report": report, "heading": report.heading(), "drawn": drawn, "reruns": reruns})
 
     def close(self) -> None:
@@ -199,7 +201,7 @@ async def _read_reruns(client: Client, job: JobRow) -> list[_Rerun]:
 
     found = defaultdict[tuple[int, str, str], list[tuple[int, int]]](list)
     for part in newest_instances(logs):
-        if part.job["number"] > job["number"]:
+        if part.job["number"] > job["number"] or (part.job["number"], part.state) == (job["number"], "finished"):
             found[part.job["number"], part.group.name, part.state] += ((index, index) for index in part.indexes)
     return [_Rerun(number, group, ranges.canonical(spans), state) for (number, group, state), spans in found.items()]
 

@@ -121,6 +121,8 @@ def test_a_failed_sweep_is_told_truly_after_the_leader_has_forgotten_it(bare: Cl
 
         page.get_by_role("navigation").get_by_role("link", name="Jobs").click()
         page.get_by_role("table", name="Jobs").get_by_role("link", name="sweep").wait_for()
+        page.fill("#search", "sweep.2")
+        page.get_by_role("option", name="sweep.2 failed on h1").wait_for()
 
     assert "page_read_failed" not in bare.logs()
 

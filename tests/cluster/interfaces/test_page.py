@@ -29,11 +29,11 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, tmp_path: 
         page.on("console", lambda line: errors.extend([line.text] * (line.type == "error")))
         page.on("request", lambda request: urls.append(request.url))
 
-        def confirm(action: str, value: str) -> None:
+        def confirm(action: str, value: str, answer: str) -> None:
             page.get_by_role("button", name=action, exact=True).click()
             page.locator("#confirm input").fill(value)
             page.keyboard.press("Enter")
-            page.get_by_text("Accepted:").wait_for()
+            page.get_by_text(answer).wait_for()
 
         page.goto(f"http://{bare.masters}/")
         page.get_by_role("heading", name="No problems").wait_for()
@@ -60,7 +60,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, tmp_path: 
         page.get_by_text("Command exited with status 3").first.wait_for()
         page.get_by_text("Definition", exact=True).click()
         page.locator(".definition").get_by_text('name = "web"').wait_for()
-        confirm("Scale", "0")
+        confirm("Scale", "0", "web: 0 wanted")
         page.get_by_text("scaled to 0").wait_for()
         assert "token" not in page.url
 
@@ -69,7 +69,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, tmp_path: 
         urls.clear()
         page.goto(f"http://{bare.masters}/page/#/hosts")
         page.locator(".list [data-row]").click()
-        confirm("Cordon", "new memory")
+        confirm("Cordon", "new memory", "h1: cordoned")
         page.get_by_role("button", name="Uncordon").wait_for()
         assert [url for url in urls if not url.startswith(f"http://{bare.masters}/")] == []
 

@@ -11,6 +11,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from tests.cluster.interfaces.tabs import shows
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 SMALL = ("--cpus", "0.1", "--mem", "32")
@@ -126,16 +127,6 @@ def office(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iter
     assert errors == []
 
 
-def shows(place: Any, pattern: str) -> None:
-    """Wait until the text of the page or element has the regular expression."""
-    from playwright.sync_api import expect
-
-    element = place.locator("main") if hasattr(place, "goto") else place
-    expect(element).to_contain_text(
-        re.compile(pattern.replace(" ", r"\s+"), re.DOTALL), use_inner_text=True, timeout=LIMIT_S * 1_000
-    )
-
-
 def test_roles_has_the_use_beside_each_limit_whichever_resource_is_chosen(office: Office) -> None:
     page = office.open("ann", "#/roles")
     shows(page, "ads 4 of 4 cpus: 4 of 4, at the limit")
@@ -149,15 +140,15 @@ def test_the_totals_are_those_of_status_for_another_team_and_without_dead_hosts(
     page = office.open("lea", "#/roles")
 
     shows(page, "3 of 10 CPUs in use")
-    shows(page, "licenses 3 of 6")
+    shows(page, "Who holds licenses 3 of 6")
     assert "solver" not in page.inner_text("main")
 
 
 def test_jobs_lists_a_failed_cron_run_and_explains_a_wrong_filter(office: Office) -> None:
     page = office.open("ann", "#/jobs?q=owner:ann+state:failed")
     rows = page.get_by_role("table", name="Jobs")
-    shows(rows, r"sweep \d+ batch failed")
-    shows(rows, r"tick \d+ batch failed")
+    shows(rows, r"sweep \d+ batch failed rerun as job")
+    shows(rows, r"tick [-+:\s\d]+ batch failed")
     assert rows.get_attribute("aria-rowcount") == "3"
 
     page.locator(".filter").fill("user:ann")
@@ -235,7 +226,7 @@ def test_a_kill_from_the_page_is_told_with_its_author(office: Office) -> None:
     page = office.open("cluster", "#/tasks/webshop/webshop.0")
     page.get_by_role("button", name="Kill", exact=True).click()
     page.locator("#confirm .confirm").click()
-    page.get_by_text("Accepted:").wait_for()
+    page.get_by_text("killing webshop.0").wait_for()
 
     shows(office.open("cluster", "#/jobs/webshop"), "by a kill at the request of cluster")
 

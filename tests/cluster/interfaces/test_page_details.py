@@ -6,13 +6,11 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
-from urllib.error import HTTPError
-from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.cluster.interfaces.tabs import chromium, go_to, new_tab, typed
-from tests.cluster.real_cluster import LIMIT_S, Cluster, until
+from tests.cluster.interfaces.tabs import IS_READABLE, chromium, go_to, new_tab, status_with, typed
+from tests.cluster.real_cluster import Cluster, until
 
 LOG = 'seq 79999 | awk \'{ print ($1 % 4 ? "INFO" : "WARN"), "step", $1, "of a training that prints long lines" }\''
 CODES = r"""
@@ -127,16 +125,6 @@ def test_a_cancelled_prompt_does_not_return(lab: Cluster, browser: Any) -> None:
         assert prompts == ["basic"]
 
 
-def status_with(lab: Cluster, token: str) -> int:
-    request = Request(f"http://{lab.masters}/page/view?view=hosts", headers={"Authorization": f"Bearer {token}"})
-    try:
-        with urlopen(request, timeout=LIMIT_S) as response:
-            return response.status
-    except HTTPError as error:
-        with error:
-            return error.code
-
-
 def test_a_used_link_is_reported_and_a_sign_out_ends_the_session_in_all_tabs(lab: Cluster, browser: Any) -> None:
     link = typed(lab, "page", "--link", *as_user(lab, "bob"))
     with new_tab(browser) as tab:
@@ -183,7 +171,7 @@ def test_a_double_click_sends_an_action_once(tab: Any) -> None:
     tab.get_by_role("button", name="Restart").click()
     # Both come before the page is painted again.
     tab.locator("#confirm .confirm").evaluate("button => { button.click(); button.click() }")
-    tab.get_by_text("Accepted:").wait_for()
+    tab.get_by_text("api: restart, to run version").wait_for()
     assert sent == ["restart"]
 
 
@@ -297,21 +285,6 @@ def test_files_follow_links_save_any_name_and_let_back_go_up(tab: Any) -> None:
 
 
 # -- the layout
-
-IS_READABLE = """element => {
-    element.scrollIntoViewIfNeeded();
-    document.querySelectorAll("*").forEach((box) => (box.scrollLeft = 0));
-    const range = document.createRange();
-    range.selectNodeContents(element);
-    const text = range.getBoundingClientRect();
-    for (let box = element; box; box = box.parentElement) {
-        const { right, bottom } = box.getBoundingClientRect();
-        const cuts = getComputedStyle(box).overflow !== "visible";
-        if (cuts && (text.right > right + 1 || text.bottom > bottom + 3)) return false;
-    }
-    return text.width > 0 && text.right <= innerWidth;
-}"""
-"""Whether none of the element's text is cut off, or needs scrolling sideways."""
 
 
 @pytest.mark.parametrize("width", [1280, 390])

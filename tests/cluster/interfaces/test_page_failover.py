@@ -161,7 +161,7 @@ def test_firefox_signs_in_outlasts_the_leader_and_acts(masters: Masters) -> None
         tab.wait_for("\nserving")
         tab.click(".actions button", "Restart")
         tab.click("#confirm .confirm", "Restart", times=2)
-        tab.wait_for("Accepted:")
+        tab.wait_for("web: restart, to run version")
         tab.click("header button", "Sign out")
         tab.wait_for("You are signed out.")
         assert masters.ok("audit").count("Restart job=web") == 1

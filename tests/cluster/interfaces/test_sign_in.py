@@ -49,7 +49,7 @@ def test_a_link_signs_one_browser_in_behind_nginx_until_the_revocation(bare: Clu
         page.get_by_role("button", name="Scale", exact=True).click()
         page.locator("#confirm input").fill("1")
         page.keyboard.press("Enter")
-        page.get_by_text("Accepted:").wait_for()
+        page.get_by_text("web: 1 wanted").wait_for()
 
         other.goto(f"https://127.0.0.1:{port}/version")  # another origin
         with other.expect_response(f"{url}/page/session") as foreign:

@@ -3,6 +3,7 @@
 import json
 from typing import Any, get_args, get_type_hints
 
+import msgspec
 import pytest
 
 from mesos_actor.actors.master_parts.access import visibility as client_changes
@@ -78,6 +79,21 @@ def test_every_action_has_its_effect_and_its_audit_line(has_own_process: bool) -
     assert act(sim, page, "uncordon", host) == 200 and not state.agents[host].cordon
     assert act(sim, page, "remove", shop) == 200 and outcome(sim, shop)
 
+    assert [exchange.body.decode() for _, exchange in page.actions] == [
+        "killing shop.0.1",
+        "shop: 1 wanted",
+        "shop: restart, to run version 0",
+        "shop: retry, to run version 0",
+        "etl (1): part.0 is ended for good",
+        "etl (1) is being cancelled; its tasks are still stopping",
+        "report: suspended",
+        f"report: next run at {instruct(sim, cron)['next']}",
+        "report: run 1 triggered",
+        "agent0: cordoned",
+        "agent0: draining",
+        "agent0: uncordoned",
+        "shop: being removed",
+    ]
     assert [answer for _, answer in audited(sim, "olga")] == ["ok"] * len(page.actions)
     check_pages(sim, [page], within_s=5)
 
@@ -92,6 +108,32 @@ def test_an_action_on_what_does_not_exist_is_not_found(has_own_process: bool) ->
     for do in get_args(get_type_hints(Action)["do"]):
         for subject in ("nope", shop):
             assert act(sim, page, do, subject, task="nope.0", instances=1, version=0) == 404, (do, subject)
+
+
+@BOTH
+def test_no_action_on_a_host_is_taken_if_its_cordon_is_not_the_one_that_the_reader_saw(has_own_process: bool) -> None:
+    sim = teams()
+    host, page = sim.agents[0].agent_id, open_page(sim, "olga", has_own_process)
+    assert act(sim, page, "cordon", host, reason="fan", cordon=None) == 200
+    seen = msgspec.to_builtins(sim.leader.cluster.agents[host].cordon)
+    assert act(sim, page, "drain", host, deadline_s=600, cordon=seen) == 200
+    draining = sim.leader.cluster.agents[host].cordon
+
+    for do in ("cordon", "drain", "uncordon"):
+        assert act(sim, page, do, host, reason="mine", cordon=seen) == 409
+    assert sim.leader.cluster.agents[host].cordon == draining
+
+
+@BOTH
+def test_a_refusal_does_not_name_the_ended_job_of_another_team(has_own_process: bool) -> None:
+    sim = teams()
+    shop, bob = submit(sim, "service", SHOP), open_page(sim, "bob", has_own_process)
+    instruct(sim, shop, "remove")
+    sim.run(5)
+
+    for do in ("teardown", "restart"):
+        assert act(sim, bob, do, shop) in (403, 404)
+        assert b"shop" not in bob.actions[-1][1].body
 
 
 def act_beyond_rights(has_own_process: bool) -> SimCluster:

@@ -31,6 +31,7 @@ from tests.features.jobs.job_cluster import ask, instruct, submit
 from tests.features.page.page_scene import SHOP, make_teams
 from tests.repetitions import seeds
 from tests.simulation.chaos import blows, strike
+from tests.simulation.cluster.drain_scene import drain
 from tests.simulation.gateway_checks import check_pages
 from tests.simulation.gateways import SimPage, page_server
 
@@ -217,7 +218,15 @@ def test_custom_resources_name_only_the_holders_that_the_viewer_may_see() -> Non
     mine, others = (view(sim, SimPage(server, who, view="hosts"), view="roles")["custom"] for who in ("bob", "ann"))
 
     fpga = {"name": "fpga", "capacity": 4, "used": 3}
-    assert mine == [fpga | {"holders": [{"id": holder, "name": "secret-plan", "amount": 3}], "holder_count": 1}]
+    (row,) = mine[0]["holders"]
+    assert mine == [fpga | {"holders": [row], "holder_count": 1}]
+    assert [row[key] for key in ("id", "name", "principal", "role", "amount")] == [
+        holder,
+        "secret-plan",
+        "bob",
+        "ads",
+        3,
+    ]
     assert others == [fpga | {"holders": [], "holder_count": 0}]
 
 
@@ -253,6 +262,23 @@ def test_events_stand_under_their_cause() -> None:
     assert any(one[-2:] == ["agent-unreachable", "task-lost"] for one in kinds)
     assert [step["hosts"] for steps in stories for step in steps if step["kind"] == "agent-added"] == [2]
     assert view(sim, page, view="events", at_s="1000")["stories"] == []
+
+
+@pytest.mark.slow
+def test_attempts_that_never_ran_are_listed_only_on_request_and_lead_to_the_one_that_did() -> None:
+    sim = cluster(2, resources="cpus:1;mem:1024", runs=lambda launch: Run(duration_us=20_000))
+    batch = submit(sim, "batch", {"name": "b", "task": [{"name": "t", "command": ["x"], "instances": 200, "cpus": 1}]})
+    page = SimPage(page_server(sim, "gateway"), "cluster", view="hosts")
+    tasks = sim.leader.cluster.frameworks[batch].tasks
+    sim.until(lambda: sum(task.agent_id == sim.agents[0].agent_id for task in tasks.values()) > 5)
+    drain(sim)  # which drops the tasks that are queued at that host
+    sim.run(30)
+
+    dropped = view(sim, page, view="tasks", q="state:dropped")["tasks"]["rows"][0]["task_id"]
+    for query in ({"view": "tasks"}, {"view": "host", "id": "agent0"}):
+        assert "dropped" not in {row["state"] for row in view(sim, page, limit="1000", **query)["tasks"]["rows"]}
+    assert view(sim, page, view="search", q=dropped)["tasks"]["rows"][0]["task_id"] == f"{dropped}.1"
+    assert view(sim, page, view="task", id=batch, task=dropped)["task"]["later"]["task_id"] == f"{dropped}.1"
 
 
 def test_output_is_followed_to_its_end_and_only_for_those_who_may_read_it() -> None:

@@ -29,3 +29,20 @@ def test_the_chart_does_not_drop_while_the_agents_look_for_the_new_leader(
     usage = page.read()["usage"]
     assert usage["times"][-1] > sim.world.now_us // 1_000_000 - 15
     assert set(usage["roles"]["web"]) == cpus
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_watched", [True, False], ids=["measured", "reconstructed"])
+def test_the_past_has_the_capacity_of_its_time(is_watched: bool) -> None:
+    sim = cluster(2, resources="cpus:3;mem:1024", master={"reregister_window_ms": 5_000})
+    submit(sim, "service", SHOP | {"instances": 6})
+    sim.run(5)
+    gateway = page_server(sim, "gateway") if is_watched else None
+    sim.run(60)
+    sim.agents[0].crash(machine=True)
+    sim.run(60)
+    page = SimPage(gateway or page_server(sim, "gateway"), "cluster", view="overview")
+    sim.run(15)
+
+    usage = page.read()["usage"]
+    assert set(zip(usage["roles"]["web"], usage["capacity"], strict=True)) == {(6, 6), (3, 3)}

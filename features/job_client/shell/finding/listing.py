@@ -3,9 +3,10 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from mesos_actor.features.job_client.shell.finding.lookup import distinct, id_lists, is_rerun, read_ended_jobs
+from mesos_actor.features.job_client.later_runs import MAX_LATER_JOBS, find_reruns, rerun_filters, unfinished_batches
+from mesos_actor.features.job_client.shell.finding.lookup import distinct, id_lists, read_ended_jobs
 from mesos_actor.features.jobs.selection import JobSelection
-from mesos_actor.features.jobs.summary import AGAIN_LABEL, has_ended, kind_of, state_of
+from mesos_actor.features.jobs.summary import has_ended
 from mesos_actor.runtime.client import Client
 lazy from mesos_actor.protocol.rows.jobs import JobRow
 
@@ -33,24 +34,15 @@ async def list_jobs(client: Client, selection: JobSelection, most_ended: int) ->
     if has_more:
         ended.pop()
 
-    ended += await _read_related(client, "cron_ids", selection.cron_ids(all_live), match | {"latest_runs": ""})
+    for ids in id_lists(selection.cron_ids(all_live)):
+        ended += await read_ended_jobs(client, match | {"cron_ids": ids, "latest_runs": ""})
     ended.sort(key=lambda job: job.get("since_us", 0), reverse=True)
     return JobList(distinct([*live, *ended]), has_more, await _find_reruns(client, ended, all_live))
 
 
 async def _find_reruns(client: Client, ended: Sequence[JobRow], live: Sequence[JobRow]) -> dict[str, int]:
-    unfinished = [job for job in ended if kind_of(job) == "batch" and state_of(job) != "finished"]
-    by_id: dict[str, JobRow] = {job["framework_id"]: job for job in unfinished}
-    reruns: dict[str, int] = {}
-    for later in (*live, *await _read_related(client, "reruns_of", list(by_id), {})):
-        earlier = by_id.get(later["labels"].get(AGAIN_LABEL, ""))
-        if earlier is not None and is_rerun(later, earlier):
-            reruns[earlier["framework_id"]] = later["number"]
-    return reruns
-
-
-async def _read_related(client: Client, relation: str, job_ids: Sequence[str], match: dict[str, str]) -> list[JobRow]:
-    found = []
-    for ids in id_lists(job_ids):
-        found += await read_ended_jobs(client, match | {relation: ids})
-    return found
+    unfinished = unfinished_batches(ended)
+    others = list(live)
+    for match in rerun_filters(unfinished):
+        others += await read_ended_jobs(client, match, MAX_LATER_JOBS)
+    return find_reruns(unfinished, others)

@@ -6,10 +6,11 @@ from typing import Any, Literal, overload
 
 import msgspec
 
+from mesos_actor.features.job_client.later_runs import MAX_IDS, is_rerun
 from mesos_actor.features.jobs.report.interruptions import interruptions_note
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of, state_of
 from mesos_actor.protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
-from mesos_actor.protocol.ids import FrameworkId, Principal, id_number
+from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, QueryHistory
 from mesos_actor.protocol.messages.questions import MAX_PAGE, OperationResult, Query
 from mesos_actor.protocol.ownership import may_act_for
@@ -22,8 +23,6 @@ lazy from mesos_actor.protocol.rows.jobs import ForgottenJobs, Interruptions, Jo
 lazy from mesos_actor.protocol.rows.tasks import PastTask
 lazy from mesos_actor.protocol.suggestions import command
 
-MAX_IDS = 99
-"""The most ids of tasks or jobs in one query to the history."""
 MAX_RUNS = 10
 """The default number of a cron job's ended runs that are read."""
 READ_AGAIN_S = 0.02
@@ -191,16 +190,6 @@ def _of_last_owner(chain: list[JobRow]) -> list[JobRow]:
 def without_skipped(attempts: Sequence[JobRow]) -> list[JobRow]:
     """Leave out the reruns that were skipped, which have changed nothing. The last one left has the job's outcome."""
     return [attempts[0], *(job for job in attempts[1:] if state_of(job) != "skipped")]
-
-
-def is_rerun(later: JobRow, earlier: JobRow, owner: Principal | None = None) -> bool:
-    """Whether `later` runs `earlier` again. Any job can have the label, so its number and its owner count too.
-
-    `owner` is that of the first attempt, in case an operator has submitted `earlier`.
-    """
-    is_labelled = later["labels"].get(AGAIN_LABEL) == earlier["framework_id"]
-    is_entitled = may_act_for(owner or earlier["principal"], later["principal"])
-    return is_labelled and is_entitled and later["number"] > earlier["number"]
 
 
 async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[str, bytes]]:

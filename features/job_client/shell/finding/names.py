@@ -14,11 +14,11 @@ import re
 from collections.abc import Sequence
 lazy import difflib
 
+from mesos_actor.features.job_client.later_runs import is_rerun
 from mesos_actor.features.job_client.shell.finding.lookup import (
     attempts_of,
     distinct,
     explain_forgotten,
-    is_rerun,
     label,
     latest_run,
     read_ended_jobs,

@@ -10,8 +10,8 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from mesos_actor.features.job_client.later_runs import MAX_IDS
 from mesos_actor.features.job_client.shell.finding.lookup import (
-    MAX_IDS,
     attempts_of,
     id_lists,
     latest_run,

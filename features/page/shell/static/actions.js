@@ -72,7 +72,7 @@ function ofTask({ task_id: task, framework_id: id, framework, kind }) {
 function ofHost({ id, name, cordon, state }) {
   const isSetAside = problems().some((one) => one.agent_id === id && ["agent-quarantined", "agent-withheld"].includes(one.kind));
   const one = (verb, label, effect, fields) => ({
-    label, question: `${label} ${name}?`, effect, fields, body: { do: verb, id },
+    label, question: `${label} ${name}?`, effect, fields, body: { do: verb, id, cordon },
     words: ({ reason, deadline_s }) => [verb, name, ...(deadline_s ? ["--deadline", `${deadline_s}s`] : []), ...(reason ? ["--reason", reason] : [])],
   });
   return state === "gone" ? [] : [
@@ -102,13 +102,13 @@ async function send(ui, event) {
   if (!asked || asked.isSent) return; // the button is disabled only when the page is next painted
   const own = Object.assign(asked, { isSent: true, refusal: "" });
   ui.redraw();
-  const { refusal, isFinal } = await act({ ...own.body, ...own.values }, own.key);
+  const { text, isDone, isFinal } = await act({ ...own.body, ...own.values }, own.key);
   if (isFinal) own.key = randomDigits(); // the old key would only get the same refusal again
-  Object.assign(own, { isSent: !refusal, refusal });
-  if (!refusal || asked !== own) {
-    done = html`${sign(refusal ? "critical" : "good")} ${refusal ? `${refusal}:` : "Accepted:"} <code>${commandLine(...own.words(own.values))}</code>`;
+  Object.assign(own, { isSent: isDone, refusal: isDone ? "" : text });
+  if (isDone || asked !== own) {
+    done = html`${sign(isDone ? "good" : "critical")} <span>${text}</span> <small><code>${commandLine(...own.words(own.values))}</code></small>`;
     clearTimeout(forgetting);
-    if (!refusal) forgetting = setTimeout(() => ((done = ""), ui.redraw()), DONE_MS);
+    if (isDone) forgetting = setTimeout(() => ((done = ""), ui.redraw()), DONE_MS);
     if (asked === own) dialog().close();
   }
   ui.redraw();

@@ -95,6 +95,7 @@ function destination() {
   const [section, id, taskId] = ui.path;
   if (!id) return PAGES[section].slice(2);
   if (section === "tasks") return [task, { view: "task", id, task: taskId ?? "" }];
+  if (section === "events") return [cluster.events, { view: "events", step: id }];
   if (section === "hosts") return [cluster.host, { view: "host", id: ui.params.agent ? `#${ui.params.agent}` : id }];
   return [work.job, { view: "framework", id }];
 }
@@ -132,6 +133,8 @@ function route(delayMs = 0, keepsScroll = false) {
     Object.assign(model, { view: null, usage: null, where: null });
     ui.following = true;
     forget();
+    // Views share their outer elements, which would keep the position.
+    for (const box of document.querySelectorAll("html, main, main *")) box.scrollTo(0, 0);
   }
   for (const name of SENT[asked.view] ?? []) if (ui.params[name]) asked = { ...asked, [name]: ui.params[name].slice(0, 200) };
   if (query !== (query = JSON.stringify(asked))) {
@@ -257,7 +260,7 @@ function paint() {
     chart?.close();
     chart = $(".chart") && new UseChart($(".chart"), (index) => index !== ui.point && ((ui.point = index), draw(true)));
   }
-  chart?.show(ui.role, ui.kind, isDark());
+  chart?.show(ui.role, isDark());
   const log = $(".log pre");
   if (log && ui.following) log.scrollTop = log.scrollHeight;
 }
@@ -324,7 +327,11 @@ function onVisibility() {
   else if (!stop) open();
 }
 document.addEventListener("visibilitychange", onVisibility);
-addEventListener("hashchange", () => route());
+addEventListener("hashchange", () => {
+  route();
+  // The link of a report's group filters the tasks, which are further down.
+  if (ui.params.q?.startsWith("failure:")) $("[aria-label='Tasks of the job']")?.scrollIntoView();
+});
 addEventListener("resize", () => ((current = null), draw(true)));
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", applyTheme);
 applyTheme();

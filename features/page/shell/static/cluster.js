@@ -6,7 +6,7 @@ import { HOST_STATES, KINDS, byName, colourOf, findHosts, jobColour, model, nowU
 import { RESOURCES, amount, bar, bytes, chips, clock, command, empty, fact, filter, filtered, hostLink, list } from "./parts.js";
 import { number, page, plural, roleName, roleText, sign, since, span, stateChips, stateWord, swatch, table, to } from "./parts.js";
 import { measured, read, readSlowly, rowsOf } from "./reads.js";
-import { cutNote, kinds, latest, map, noMatch, problem, problemList, problemsOf, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
+import { cutNote, kinds, latest, map, noMatch, problem, problemList, problemsOn, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
 import { byNeed, jobName, jobState, noJobs, progress } from "./work.js";
 
 const MAX_LEGEND = 16;
@@ -122,7 +122,7 @@ function pools(ui) {
     row.name, row.provider, count(row, "starting"), count(row, "running"), count(row, "idle"), count(row, "draining", "stopping"),
     number(row.min), number(row.max), row.host_hours.toFixed(2), row.problem || (row.removed ? "being removed" : ""),
   ];
-  return html`<section>${table("Pools", [["Pool"], ["Provider"], ...numbers, ["Note"]], rows.map(cells))}</section>`;
+  return html`<section>${table("Pools", [["Pool"], ["Provider"], ...numbers, ["Note", "wraps"]], rows.map(cells))}</section>`;
 }
 
 /** The keys of the hosts' filter. Each attribute is one. */
@@ -133,10 +133,10 @@ function hostKeys() {
 
 export function hosts(ui) {
   const items = findHosts(ui.params.q ?? "");
-  const useColumn = (kind) => [RESOURCES[kind], "minmax(150px,1fr)", `wide ${kind === 1 ? "extra" : ""}`,
+  const useColumn = (kind) => [RESOURCES[kind], `minmax(${kind === 1 ? 200 : 130}px,1fr)`, `wide ${kind === 1 ? "extra" : ""}`,
     (host) => (host.capacity[kind] ? html`<span class="roll">${useBar(host, kind)}${usedOf(host, kind)}</span>` : "")];
   const columns = [
-    ["Host", "minmax(90px,.7fr)", "", (host) => host.name],
+    ["Host", "minmax(90px,1fr)", "", (host) => html`<span class="lines">${host.name}</span>`],
     ["State", "120px", "second", (host) => stateWord(host.state)],
     ["Tasks", "70px", "num", (host) => plural(host.tasks, "task")],
     ...kinds().map(useColumn),
@@ -177,7 +177,7 @@ export function host(ui) {
       ${hostActions(ui, h)}${problemList(own)}
       <dl>
         ${h.conditions.filter((one) => own.every(({ kind }) => kind !== `agent-${one.kind}`)).map((one) => fact(one.kind, `${one.text} (for ${since(one.since_us)})`))}
-        ${h.cordon ? fact("Cordoned", `since ${clock(h.cordon.since_us, false)}${h.cordon.reason ? `: ${h.cordon.reason}` : ""}`) : nothing}
+        ${h.cordon ? fact(h.cordon.drain ? "Drain" : "Cordoned", `${h.cordon.drain ? "requested at" : "since"} ${clock(h.cordon.since_us, false)}${h.cordon.reason ? `: ${h.cordon.reason}` : ""}`) : nothing}
         ${drainFacts(ui, h)}
         ${kinds().map((kind) => fact(RESOURCES[kind], tile?.capacity[kind] > 0 && html`<span class="roll">${useBar(tile, kind)}${usedOf(tile, kind)}</span>`))}
         ${tile?.loads.map(([role, cpus, mem, gpus]) => fact(roleName(role), `${number(cpus)} CPUs, ${amount(mem, 1)}${gpus ? `, ${plural(gpus, "GPU")}` : ""}`))}
@@ -224,79 +224,89 @@ function roleTable(ui) {
   };
   const heads = [["Role"], [RESOURCES[ui.kind]], ["Limit"], ["Each user"], ["Guarantee"], ["Weight", "num"]];
   const sorted = [...all.values()].sort((a, b) => byName(a.role.replaceAll("/", " "), b.role.replaceAll("/", " ")));
-  return html`<div class="stacked">${table("Roles", heads, sorted.map(cells))}</div>${cutNote(shares, "shares")}${cutNote(quotas, "quota list")}`;
+  return html`${table("Roles", heads, sorted.map(cells))}${cutNote(shares, "shares")}${cutNote(quotas, "quota list")}`;
+}
+
+/** The largest holders of a resource, of which there are `count`. `held(job)` says how much one has. */
+function holderSection(title, note, { holders, holder_count: count }, column, held) {
+  const cells = (job) => [html`<a data-row href=${to("jobs", job.id)}>${jobName(job)}</a>`, held(job), roleName(job.role), job.principal];
+  const notes = [note, count > holders.length && `the largest ${holders.length} of ${number(count)}`];
+  return html`<section><header><h2>${title}</h2><p>${notes.filter(Boolean).join("; ")}</p></header>
+    ${holders.length ? table(title, [["Job"], [column, "num"], ["Role"], ["Owner"]], holders.map(cells), true) : empty("Nobody whose work you may see.")}</section>`;
 }
 
 export function roles(ui) {
-  const { holders, holder_count, custom } = model.view;
   const [kind, name] = [ui.kind, RESOURCES[ui.kind]];
-  const capacity = model.summary.capacity[kind];
-  const holder = (f) => [html`<a data-row href=${to("jobs", f.id)}>${f.name}</a>`, amount(f.used[kind], kind), roleName(f.role), f.principal];
-  const holding = (f, at) => html`${at ? ", " : ""}<a href=${to("jobs", f.id)}>${f.name}</a> (${amount(f.amount, 0)})`;
-  const more = (count) => (count > 0 ? `, and ${number(count)} more` : "");
-  const other = (one) => [one.name, `${amount(one.used, 0)} of ${amount(one.capacity, 0)}`, [one.holders.map(holding), more(one.holder_count - one.holders.length)]];
+  const [used, capacity, away] = ["used", "capacity", "away"].map((sum) => amount(model.summary[sum][kind], kind));
+  const lost = model.summary.away[kind] ? `, and ${away} more on hosts that do not answer` : "";
+  const custom = (one) => holderSection(`Who holds ${one.name}`, `${number(one.used)} of ${number(one.capacity)} in use`, one, one.name, (job) => number(job.amount));
   return page(
     "roles",
     "Roles and quotas",
-    `${amount(model.summary.used[kind], kind)} of ${amount(capacity, kind)} ${kind === 1 ? "of memory" : name} in use; a role includes the roles below it`,
+    `${used} of ${capacity} ${kind === 1 ? "of memory" : name} in use${lost}; a role includes the roles below it`,
+    problemsOn("roles"),
     resourceChips(ui),
     roleTable(ui),
-    html`<div class="pair">${useChart(ui)}<section><header><h2>Who holds the ${kind === 1 ? "memory" : name}</h2>
-      <p>${holder_count > holders.length ? `the largest ${holders.length} of ${number(holder_count)}` : ""}</p></header>
-      ${holders.length ? table("Holders", [["Job"], [name, "num"], ["Role"], ["Owner"]], holders.map(holder)) : empty("Nobody whose work you may see.")}</section></div>`,
-    custom.length ? html`<section><header><h2>Who holds the custom resources</h2></header>
-      ${table("Custom resources", [["Resource"], ["In use"], ["Largest holders"]], custom.map(other))}</section>` : nothing,
+    html`<div class="pair">${useChart(ui)}${holderSection(`Who holds the ${kind === 1 ? "memory" : name}`, "", model.view, name, (job) => amount(job.used[kind], kind))}
+      ${model.view.custom.map(custom)}</div>`,
   );
 }
 
 export function masters() {
   const { masters: all, elections } = model.view;
+  const stateOf = (one) => (one.state === "leader" && !model.hasLeader ? "old leader" : one.state);
+  const election = (one, i) => {
+    const untilUs = i ? elections[i - 1].time_us : model.hasLeader && nowUs();
+    const text = one.cause.replace("tcp://", "").replace(" leads", i || !model.hasLeader ? " led" : " leads");
+    return html`<li><time>${clock(one.time_us)}</time><span>${text}${untilUs ? `, for ${span(untilUs - one.time_us)}` : ""}</span></li>`;
+  };
   const answering = all.filter((one) => one.state !== "no answer").length;
   const known = (value, text = number) => (value === null || value === undefined ? "unknown" : text(value));
   const row = (one) => [
     one.name,
-    html`${stateWord(one.state)}${one.condition ? html`<span class="why">${one.condition}</span>` : nothing}`,
+    html`${stateWord(stateOf(one))}${one.condition ? html`<span class="why">${one.condition}</span>` : nothing}`,
     known(one.term),
     known(one.lag),
     one.state === "leader" ? "" : known(one.silent_ms, (ms) => `${ms < 2000 ? `${ms} ms` : span(ms * 1000)} ago`),
     known(one.applied),
     known(one.log_bytes, bytes),
   ];
-  const heads = [["Master"], ["State"], ...["Term", "Entries behind", "Answered the leader", "Applied", "Log"].map((title) => [title, "num"])];
+  const heads = [["Master"], ["State", "wraps"], ...["Term", "Entries behind", "Answered the leader", "Applied", "Log"].map((title) => [title, "num"])];
   const needed = Math.floor(all.length / 2) + 1;
   return page(
     "masters",
     model.hasLeader ? `${model.summary.leader} leads` : "No leading master answers",
     all.length ? `${answering} of ${plural(all.length, "master")} answering, ${needed} needed` : "",
-    problemsOf((one) => one.kind.startsWith("master-")),
+    problemsOn("masters"),
     all.length ? table("Masters", heads, all.map(row)) : html`<p class="hint">Terms and lag are shown once a master answers. Masters tell them only to the cluster's key.</p>`,
-    html`<h2>Elections</h2><ul class="events">${elections.map(
-      (one, i) => html`<li><time>${clock(one.time_us)}</time><span>${one.cause.replace("tcp://", "").replace(" leads", i ? " led" : " leads")},
-        for ${span((elections[i - 1]?.time_us ?? nowUs()) - one.time_us)}</span></li>`,
-    )}</ul>`,
-    all.length > 1 ? html`<p class="hint">Before you stop the leader, let another master lead: ${command("mesos-actor masters transfer")}</p>` : nothing,
+    html`<h2>Elections</h2><ul class="events">${elections.map(election)}</ul>`,
+    all.length > 1 && model.hasLeader ? html`<p class="hint">Before you stop the leader, let another master lead: ${command("mesos-actor masters transfer")}</p>` : nothing,
   );
 }
 
-/** The latest moment at which the browser's clock showed `HH:MM`, in seconds since 1970. */
-function lastTime(text) {
-  const time = new Date(nowUs() / 1000);
-  time.setHours(...text.split(":"), 0, 0);
-  if (time * 1000 > nowUs()) time.setDate(time.getDate() - 1);
-  return time / 1000;
+const MAX_TIME_S = Date.UTC(9999, 11, 30) / 1000; // a field for a date takes no later one
+
+/** The value of a field for a date and a time, which has no zone. */
+function localTime(us) {
+  const time = new Date(us / 1000);
+  return new Date(time - time.getTimezoneOffset() * 60000).toISOString().slice(0, 16);
 }
 
 export function events(ui) {
   const { stories, story_count, oldest_us } = model.view;
-  const at = Number(ui.params.at_s) * 1e6;
-  const choose = ({ target }) => ui.set({ at_s: target.value && lastTime(target.value) });
-  const isNarrowed = at || ui.params.q;
+  const { at_s = "" } = ui.params;
+  const at = /^\d+$/.test(at_s) && at_s <= MAX_TIME_S ? at_s * 1e6 : 0;
+  // A year is typed digit by digit, and the field must not be emptied meanwhile.
+  const choose = ({ target: { value } }) => (!value || new Date(value) > 0) && ui.set({ at_s: value && new Date(value) / 1000 });
+  const isNarrowed = at_s || ui.params.q || ui.path[1];
+  let scope = ui.path[1] ? "the events of one line" : "each event with what followed from it";
+  if (at_s) scope = at ? `within 5 minutes of ${clock(at, false)}` : "the time in the address is not valid";
   return page(
     "history",
     "What happened",
-    `${at ? `within 5 minutes of ${clock(at, false)}` : "each event with what followed from it"}${oldest_us ? `; the journal begins at ${clock(oldest_us, false)}` : ""}`,
+    `${scope}${oldest_us ? `; the journal begins at ${clock(oldest_us, false)}` : ""}`,
     html`<div class="tools">${filter(ui, "host, job, task or words")}
-      <label class="at">around <input type="time" .value=${at ? clock(at, false).slice(-5) : ""} @change=${choose} /></label>
+      <label class="at">around <input type="datetime-local" .value=${at ? localTime(at) : ""} @change=${choose} /></label>
       ${isNarrowed ? nothing : chips(ui, "Routine", "all", [["", "what matters"], ["yes", "the routine too"]])}</div>`,
     stories.length ? html`<ol class="stories">${stories.map((steps) => html`<li><ul class="events">${story(steps)}</ul></li>`)}</ol>` : empty("No such events."),
     story_count > stories.length ? html`<p class="more">The latest ${number(stories.length)} of ${number(story_count)}; a filter finds the others.</p>` : nothing,

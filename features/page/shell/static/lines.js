@@ -21,11 +21,12 @@ export class Lines {
   all = [];
   version = 0;
   isTrimmed = false;
+  hasOverwritten = false;
   /** The matching lines that follow those in `all`. */
   furtherMatches = 0;
   #screens = new Map();
 
-  /** Keeps the last lines. With `wanted`, it keeps the first that contain this text, and counts the others. */
+  /** Keeps the last lines. With `wanted`, it keeps the first that contain or contained this text, and counts the others. */
   constructor(wanted = "") {
     this.wanted = wanted;
   }
@@ -70,7 +71,8 @@ export class Lines {
 
   #print(file, screen, text) {
     const line = this.#currentLine(file, screen);
-    line.text = screen.overwrites ? text : line.text + text;
+    if (screen.overwrites) this.#erase(line);
+    line.text += text;
     screen.overwrites = false;
     if (line.isDropped) this.all.push(Object.assign(line, { isDropped: false }));
     if (line.text.length > MAX_LINE_CHARS) screen.row += 1;
@@ -101,7 +103,13 @@ export class Lines {
     if (goesToStart) screen.overwrites = true;
 
     // Without a parameter, K erases from the cursor on, which is nothing at the end of a line.
-    if (letter === "K" && line && (parameter || screen.overwrites)) line.text = "";
+    if (letter === "K" && line && (parameter || screen.overwrites)) this.#erase(line);
+  }
+
+  #erase(line) {
+    this.hasOverwritten ||= line.text !== "";
+    if (this.wanted && hasText(line, this.wanted)) this.all.splice(this.all.lastIndexOf(line), 0, { ...line, isComplete: true });
+    line.text = "";
   }
 
   #keepFirstMatches() {

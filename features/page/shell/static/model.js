@@ -113,6 +113,8 @@ function takeOutput({ notice, file, text, skipped_bytes, end }) {
   if (end) output.ended.add(file);
 }
 
+const taskKey = (task) => `${task.framework_id} ${task.task_id}`;
+
 /** Apply one event of the stream. */
 export function take(name, data) {
   if (name === "open") Object.assign(model, { connected: true, hasLeader: true, refusal: "", output: newOutput() });
@@ -126,7 +128,7 @@ export function take(name, data) {
     model.heardAt = data.led_us;
   } else if (["summary", "view", "usage", "where", "rights"].includes(name)) {
     // A job's page goes on with another task's output.
-    if (name === "view" && data.task && model.view?.task && data.task.task_id !== model.view.task.task_id) model.output = newOutput();
+    if (name === "view" && data.task && model.view?.task && taskKey(data.task) !== taskKey(model.view.task)) model.output = newOutput();
     const wereFailing = String(model.summary?.failing_hosts ?? "");
     model[name] = data;
     if (name === "summary" && String(data.failing_hosts) !== wereFailing) model.hosts.forEach(settle);

@@ -75,7 +75,7 @@ export function output(ui, task, heading) {
   model.output.hadEnded ??= !isLive(task);
   if (model.output.hadEnded) blocks.sort((a, b) => FILES.indexOf(a.file) - FILES.indexOf(b.file));
 
-  const isPartial = !searched && (lines.isTrimmed || blocks.some((part) => part.skipped));
+  const isPartial = !searched && (lines.isTrimmed || lines.hasOverwritten || blocks.some((part) => part.skipped));
   const search = () => showProgress(ui, "searching …", searchFiles(ui, source, wanted));
   const shown = blocks.reduce((sum, part) => sum + part.texts.length, 0);
   const count = plural(shown + lines.furtherMatches, "line matches", "lines match");

@@ -21,7 +21,8 @@ export const plural = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? on
 export const RESOURCES = ["CPUs", "Memory", "GPUs"];
 export function bytes(count) {
   const power = Math.min(5, Math.max(0, Math.floor(Math.log2(count) / 10)));
-  return `${number(+(count / 1024 ** power).toPrecision(3))} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power]}`;
+  const size = count / 1024 ** power;
+  return `${number(size < 100 ? +size.toPrecision(3) : size)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power]}`;
 }
 /** An amount of KINDS[kind]; memory comes in MiB. */
 export const amount = (x, kind) => (kind === 1 && x ? bytes(x * 2 ** 20) : number(x));
@@ -41,6 +42,8 @@ export function clock(us, seconds = true) {
   const [time, date] = [timeOfDay(us / 1000), day(us / 1000)];
   return `${date === day(nowUs() / 1000) ? "" : `${date} `}${seconds ? time : time.slice(0, 5)}`;
 }
+/** The time of a cron job's run, in the job's own zone: "2026-12-24 02:30 +01:00". */
+export const scheduledTime = (iso = "") => iso.replace(/^(.{10})T(\d\d:\d\d)(?::00)?(:\d\d)?/, "$1 $2$3 ");
 
 // Each state has a shape of its own, so that no meaning depends on colour.
 const SHAPES = {
@@ -80,7 +83,9 @@ const SIGNS = {
   pending: ["waiting", "warn"],
   scheduled: ["waiting"],
   idle: ["good"],
-  skipped: ["good"],
+  skipped: ["away"],
+  missed: ["away", "bad"],
+  queued: ["waiting"],
   stopped: ["good"],
   gone: ["failed"],
   gone_by_operator: ["failed"],
@@ -130,10 +135,10 @@ const shownCommand = (text) =>
 
 export const fact = (name, value) => (value === "" || value === undefined || value === null || value === false ? nothing : html`<dt>${name}</dt><dd>${value}</dd>`);
 
-/** `heads` are [title, class]. The first cell of a row is its heading. */
-export const table = (label, heads, rows) => html`<div class="scroll" tabindex="0" role="region" aria-label=${label}><table>
+/** `heads` are [title, class]. The first cell of a row is its heading. On a phone, the cells of a row that `isStacked` are below each other. */
+export const table = (label, heads, rows, isStacked = heads.length > 4) => html`<div class="scroll ${isStacked ? "stacked" : ""}" tabindex="0" role="region" aria-label=${label}><table>
   <thead><tr>${heads.map(([title, kind]) => html`<th class=${kind ?? ""}>${title}</th>`)}</tr></thead>
-  <tbody>${rows.map((cells) => html`<tr>${cells.map((cell, c) => (c ? html`<td class=${heads[c][1] ?? ""} data-title=${heads[c][0]}>${cell}</td>` : html`<th>${cell}</th>`))}</tr>`)}</tbody></table></div>`;
+  <tbody>${rows.map((cells) => html`<tr>${cells.map((cell, c) => (c ? html`<td class=${heads[c][1] ?? ""} data-title=${heads[c][0]}><span>${cell}</span></td>` : html`<th>${cell}</th>`))}</tr>`)}</tbody></table></div>`;
 
 /** A task's id that is cut in its middle if it must be, because ids differ at their ends. */
 export function taskName(id) {
@@ -157,7 +162,8 @@ export const page = (name, title, note, ...rest) =>
 
 export const filter = (ui, hint, name = "q") =>
   html`<input class="filter" type="search" placeholder=${hint} aria-label="Filter: ${hint}" .value=${ui.params[name] ?? ""}
-    @input=${(event) => ui.set({ [name]: event.target.value })} autocomplete="off" spellcheck="false" />`;
+    @input=${({ target }) => ui.set({ [name]: target.value })} @keydown=${({ key, target }) => key === "Escape" && ui.set({ [name]: (target.value = "") })}
+    autocomplete="off" spellcheck="false" />`;
 
 /** Buttons that set the parameter `name` to one of `choices`, which are [value, label]. `change` is `ui.set` or `ui.go`. */
 export const chips = (ui, label, name, choices, change = ui.set) =>
@@ -199,7 +205,7 @@ function steady(items, key) {
 
 /**
  * A table of any length, of which only the visible rows are in the document. `columns` are [title, width, class, cell],
- * and `cell(item)` gives a template. The first cell is the row's link. `whole(item)` gives the texts that may be cut, for a tooltip.
+ * and `cell(item)` gives a template. The first cell is the row's link, if it has one. `whole(item)` gives the texts that may be cut, for a tooltip.
  */
 export function list(ui, { label, columns, items, key, link, whole = () => [] }) {
   const high = innerWidth <= 720 ? 62 : 40;
@@ -217,7 +223,7 @@ export function list(ui, { label, columns, items, key, link, whole = () => [] })
     <div class="row head" role="row">${columns.map(([title, , kind]) => html`<span role="columnheader" class=${kind}>${title}</span>`)}</div>
     <div role="rowgroup" style="height:${rows.length * high}px;padding-top:${from * high}px">
       ${repeat(seen, key, (item, i) => html`<div class="row" role="row" aria-rowindex=${from + i + 2}>
-        ${columns.map(([, , kind, cell], c) => html`<span role="cell" class=${kind}>${c ? cell(item) : html`<a data-row href=${link(item)} title=${whole(item).filter(Boolean).join("\n") || nothing}>${cell(item)}</a>`}</span>`)}
+        ${columns.map(([, , kind, cell], c) => html`<span role="cell" class=${kind}>${c ? cell(item) : html`<a data-row href=${link(item) ?? nothing} title=${whole(item).filter(Boolean).join("\n") || nothing}>${cell(item)}</a>`}</span>`)}
       </div>`)}
     </div>
   </div>`;

@@ -117,7 +117,7 @@ function timeline(ui) {
 }
 
 function waitingJobs(rows) {
-  const heads = [["Job"], ["Place", "num"], ["Owner"], ["Role"], ["Start"], ["Reason"]];
+  const heads = [["Job"], ["Place", "num"], ["Owner"], ["Role"], ["Start", "wraps"], ["Reason", "wraps"]];
   const cells = (row) => [
     html`<a data-row href=${to("jobs", row.framework_id)}>${row.name}</a><small>${jobNumber(row.framework_id)}</small>`,
     number(row.place), row.principal, roleName(row.role), startText(row), reasonText(row),
@@ -130,7 +130,7 @@ function pausedJobs({ frameworks: jobs, total }) {
   if (!jobs.length) return nothing;
   const cells = (job) => [html`<a data-row href=${to("jobs", job.id)}>${job.name}</a><small>${job.number}</small>`, job.principal, roleName(job.role), pauseText(job)];
   return html`<section><header><h2>Not in the queue yet</h2><p>${total > jobs.length ? `the newest ${number(jobs.length)} of ${number(total)}` : ""}</p></header>
-    ${table("Not in the queue yet", [["Job"], ["Owner"], ["Role"], ["Reason"]], jobs.map(cells))}</section>`;
+    ${table("Not in the queue yet", [["Job"], ["Owner"], ["Role"], ["Reason", "wraps"]], jobs.map(cells), true)}</section>`;
 }
 
 function shares(ui) {

@@ -3,6 +3,7 @@
 import { ask } from "./stream.js";
 
 const AGAIN_MS = 3000;
+const SOON_MS = 500; // the server has asked the history for the rest of an answer
 const MAX_AT_ONCE = 3; // a browser opens only six connections to a server
 const PAUSE_PER_READ = 4; // a read that took long is repeated less often
 const MAX_AGAIN_MS = 30000;
@@ -27,7 +28,8 @@ function entryOf(ui, params, isFinal, againMs = 0) {
     .catch((error) => ({ error: error.message }))
     .then((value) => {
       const pauseMs = value.error ? 0 : Math.max(againMs, Math.min(MAX_AGAIN_MS, PAUSE_PER_READ * (performance.now() - askedAt)));
-      const due = !value.error && isFinal(value) ? Infinity : performance.now() + Math.max(AGAIN_MS, pauseMs);
+      let due = !value.error && isFinal(value) ? Infinity : performance.now() + Math.max(AGAIN_MS, pauseMs);
+      if (value.is_preliminary) due = performance.now() + Math.max(SOON_MS, pauseMs);
       Object.assign(entry, { before: entry.value, value, due, good: value.error ? entry.good : value });
       open -= 1;
       ui.redraw();

@@ -8,20 +8,27 @@ import { readSlowly } from "./reads.js";
 
 const SETTLED_US = 60e6; // so long after a job's end, only a rerun changes its report
 const SETTLED_AGAIN_MS = 30000;
+const MAX_COMMAND_CHARS = 300;
 
 function example({ name, item, error_file, framework_id, task_id }) {
   const label = task_id ? html`<a class="inline" href=${to("tasks", framework_id, task_id)}>${name}</a>` : name;
   return html`<li>${label} <code>${item} ${error_file}</code></li>`;
 }
 
-function failure(group, countsTasks) {
+/** A command that names thousands of instances would fill the page. */
+const rerunCommand = (text) => (text.length > MAX_COMMAND_CHARS ? html`<details><summary>The command to rerun them</summary>${command(text)}</details>` : command(text));
+
+function failure(group, place, countsTasks) {
   const count = countsTasks ? plural(group.count, "task") : number(group.count);
-  const more = group.count - group.examples.length;
+  const rest = group.count - group.examples.length;
+  const [{ framework_id, task_id } = {}] = group.examples;
+  const filter = new URLSearchParams({ q: group.indexes ? `failure:${place + 1}` : "state:failed" });
+  const more = task_id ? html`<a class="inline" href="${to("jobs", framework_id)}?${filter}">and ${number(rest)} more</a>` : `and ${number(rest)} more`;
   return html`<li>${sign(group.state === "failed" ? "failed" : "cancelled")}<div>
     <h3>${count} ${group.state}${group.cause && `: ${group.cause}`}</h3>
     <p><code class="badtext">${group.last_line}</code> <small>${group.remark && `(${group.remark})`}</small></p>
-    <ul class="examples">${group.examples.map(example)}${more ? html`<li><small>and ${number(more)} more</small></li>` : nothing}</ul>
-    ${command(group.rerun)}</div></li>`;
+    <ul class="examples">${group.examples.map(example)}${rest ? html`<li><small>${more}</small></li>` : nothing}</ul>
+    ${rerunCommand(group.rerun)}</div></li>`;
 }
 
 function useTable(use, isNamed) {
@@ -47,13 +54,13 @@ function body(job, { report, heading }) {
       ${fact("Outcome", !failures.some((group) => group.state === "failed") && report.outcome)}
       ${fact("Command", heading.command && html`<code>${heading.command}</code>`)}${fact("Commit", heading.commit && html`<code>${heading.commit}</code>`)}
     </dl>
-    ${failures.length ? html`<ol class="failures">${failures.map((group) => failure(group, !total))}</ol>` : nothing}
+    ${failures.length ? html`<ol class="failures">${failures.map((group, place) => failure(group, place, !total))}</ol>` : nothing}
     <div class="sums">${uses.map((use) => useTable(use, uses.length > 1))}
-      ${needsRerunOfAll ? html`<p><small>To rerun all that has not finished</small>${command(report.rerun)}</p>` : nothing}</div>
+      ${needsRerunOfAll ? html`<div><small>To rerun all that has not finished</small>${rerunCommand(report.rerun)}</div>` : nothing}</div>
     ${report.notes.map((note) => html`<p class="more">${note}</p>`)}`;
 }
 
-/** The sections with the job's report and with its curves. If a later job has rerun it: the `latest` report, and the `reruns` of its instances. */
+/** The sections with the job's report and with its curves, and its groups of `failures`. If a later job has rerun it: the `latest` report, and the `reruns` of its instances. */
 export function reportOf(ui, job) {
   const isSettled = job.ended && nowUs() - job.since_us > SETTLED_US;
   const { value, error } = readSlowly(ui, { what: "report", id: job.id, ended: job.ended }, isSettled ? SETTLED_AGAIN_MS : 0);
@@ -63,5 +70,6 @@ export function reportOf(ui, job) {
     curves: curves(value?.drawn ?? []),
     latest: job.kind === "batch" && value?.report.number > job.number && value.report,
     reruns: value?.reruns ?? [],
+    failures: value?.report.failures ?? [],
   };
 }

@@ -2,9 +2,9 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { findHosts } from "./model.js";
-import { filtered, hostLink, number, plural, to } from "./parts.js";
+import { filtered, hostLink, number, parseFilter, plural, to } from "./parts.js";
 import { ask } from "./stream.js";
-import { byNameOrNumber } from "./work.js";
+import { ENDED_STATES, byNameOrNumber } from "./work.js";
 
 const TYPING_MS = 150;
 const MAX_ENDED = 3;
@@ -24,6 +24,13 @@ function rows(text, { frameworks, job_count, tasks }) {
   ];
 }
 
+/** The history's tasks with this id. The name of an instance means its latest attempt, as in `logs`. */
+async function readInstances(read, name) {
+  const { rows: first = [] } = await read({ what: "tasks", task: name, limit: MAX_ENDED });
+  const latest = async (task) => (await read({ what: "tasks", id: task.framework_id, instance: name, limit: 1 })).rows?.[0] ?? task;
+  return Promise.all(first.map(latest));
+}
+
 export function finder(ui) {
   const show = (some, problem = "") => {
     [found, chosen, failure] = [some, 0, problem];
@@ -40,9 +47,15 @@ export function finder(ui) {
       show(view.failure ? [] : rows(text, view), view.failure);
       if (view.failure) return;
 
-      const past = await ask("read", { what: "jobs", limit: MAX_ENDED, ...byNameOrNumber(text.slice(0, 200)) }, signal);
+      const { state = "", owner = "", words } = parseFilter(text.slice(0, 200), "state", "owner");
+      const read = (params) => ask("read", params, signal);
+      const [past, pastTasks] = await Promise.all([
+        ["", ...ENDED_STATES].includes(state) ? read({ what: "jobs", limit: MAX_ENDED, state, owner, ...(words && byNameOrNumber(words)) }) : {},
+        words === text && !view.tasks.rows.some((task) => `${task.task_id}.`.startsWith(`${text}.`)) ? readInstances(read, words) : [],
+      ]);
       const older = (past.rows ?? []).filter((job) => view.frameworks.every((known) => known.id !== job.id));
-      if (older.length || past.error) show(rows(text, { ...view, frameworks: [...view.frameworks, ...older] }), past.error);
+      const tasks = { ...view.tasks, rows: [...pastTasks, ...view.tasks.rows] };
+      if (older.length || pastTasks.length || past.error) show(rows(text, { ...view, frameworks: [...view.frameworks, ...older], tasks }), past.error);
     } catch (error) {
       if (!signal.aborted) show([], `The search failed: ${error.message}`);
     }

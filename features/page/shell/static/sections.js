@@ -5,13 +5,22 @@ import { KINDS, isSmall, model } from "./model.js";
 import { RESOURCES, amount, bytes, chips, clock, command, empty, filtered, itemName, list, number, plural, roleName, sign, since, stateWord, taskName, to } from "./parts.js";
 import { measured } from "./reads.js";
 
+/** The first word of a kind of problem -> the page on which it belongs, if that is not Jobs. */
+const PAGE_OF = Object.fromEntries(
+  Object.entries({
+    masters: ["master", "leader", "restore", "release", "upgrade", "mail"],
+    hosts: ["agent", "no", "pool", "checkpoints", "volume", "removal", "drain"],
+    roles: ["users", "heavy"],
+  }).flatMap(([page, words]) => words.map((word) => [word, page])),
+);
+
 /** The page on which a problem belongs, and the address of its subject. */
 export function placeOf(problem) {
   const [subject] = problem.kind.split("-");
-  if (subject === "master") return ["masters", "#/masters"];
-  if (subject === "framework") return ["jobs", "#/jobs"];
   if (problem.agent_id) return ["hosts", problem.count > 1 ? "#/hosts" : to("hosts", problem.agent_id)];
-  return problem.framework_id ? ["jobs", to("jobs", problem.framework_id)] : ["hosts", "#/hosts"];
+  if (problem.framework_id && subject !== "framework") return ["jobs", to("jobs", problem.framework_id)];
+  const page = PAGE_OF[subject] ?? "jobs";
+  return [page, to(page)];
 }
 
 export const problems = () => model.summary.problems ?? [];
@@ -24,9 +33,11 @@ export const problem = (one) => html`<li>
 
 export const problemList = (some) => (some.length ? html`<ol class="problems">${some.map(problem)}</ol>` : nothing);
 export const problemsOf = (test) => problemList(problems().filter(test));
+export const problemsOn = (page) => problemsOf((one) => placeOf(one)[0] === page);
 
-/** The address of the subject of a story's step. */
-function subjectOf({ kind, agent_id, framework_id, task_id }) {
+/** The address of the subject of a story's step. A step of several events leads to their list. */
+function subjectOf({ kind, agent_id, framework_id, task_id, count, position }) {
+  if (count > 1) return to("events", position);
   const [subject] = kind.split("-");
   if (subject === "agent") return to("hosts", agent_id);
   if (subject === "task" && kind !== "task-refused") return to("tasks", framework_id, task_id);
@@ -35,11 +46,12 @@ function subjectOf({ kind, agent_id, framework_id, task_id }) {
 }
 
 export const story = (steps) =>
-  steps.map((step, i) => {
+  steps.map((step) => {
     const [text, link] = [step.text, subjectOf(step)];
+    const isCaused = step.is_effect && !steps[0].is_effect;
     const until = step.last_us - step.time_us > 60e6 ? ` (until ${clock(step.last_us, false)})` : "";
-    return html`<li class=${i ? "caused" : ""}><time>${clock(step.time_us)}</time>
-      <a data-row href=${link} title=${text}>${i ? html`<span class="unseen">then: </span>` : nothing}${text}${until}</a></li>`;
+    return html`<li class=${isCaused ? "caused" : ""}><time>${clock(step.time_us)}</time>
+      <a data-row href=${link} title=${text}>${isCaused ? html`<span class="unseen">then: </span>` : nothing}${text}${until}</a></li>`;
   });
 
 /** The steps of all stories as one list, the latest first. */
@@ -80,7 +92,7 @@ export function useChart(ui) {
   const past = (role) => usage.roles[role]?.[at] ?? 0;
   const then = () => (ui.role === null ? Object.keys(usage.roles).reduce((sum, role) => sum + past(role), 0) : past(ui.role));
   const present = ui.role === null ? summary.used[ui.kind] : (summary.roles[ui.role]?.[ui.kind] ?? 0);
-  const text = `${amount(at === null ? present : then(), ui.kind)} of ${amount(summary.capacity[ui.kind], ui.kind)}`;
+  const text = `${amount(at === null ? present : then(), ui.kind)} of ${amount(at === null ? summary.capacity[ui.kind] : usage.capacity[at], ui.kind)}`;
   const estimated = at !== null && usage.times[at] * 1e6 < usage.measured_since_us - 1e6;
   return html`<section class="use" aria-label="Use over time">
     <header><h2>${RESOURCES[ui.kind]} allocated</h2>
@@ -104,9 +116,11 @@ export function olderRows({ error, gap, isPending, hasMore, showMore }, noun) {
   return html`<p class="more">${showMore ? html`<button @click=${showMore}>Show older ${noun}</button>` : `A filter finds older ${noun}.`}</p>`;
 }
 
+const taskRemark = (task) => [task.rerun ?? (task.is_made_good && "a later attempt has finished"), task.message].filter(Boolean).join("; ");
+
 /** `about` is what the page is about ("host" or "job"), which no column repeats. */
 export function taskList(ui, { rows, total }, about) {
-  const keys = { state: TASK_STATES, host: null, ...(about ? {} : { role: null, job: null, has: null }) };
+  const keys = { state: TASK_STATES, host: null, ...(about ? { failure: null } : { role: null, owner: null, job: null, has: null }) };
   if (!rows.length) return noMatch(ui, ui.params.q ? "No task matches." : "No tasks.", keys);
   const use = about || isSmall() ? measured(ui, rows.filter(isLive).map((task) => task.agent_id)) : new Map();
   const used = (kind, text) => (task) => {
@@ -120,7 +134,7 @@ export function taskList(ui, { rows, total }, about) {
     about !== "job" && ["Job", "minmax(80px,1fr)", "wide lines", (task) => html`<a href=${to("jobs", task.framework_id)}>${task.framework}</a>`],
     item && ["Item", "minmax(110px,1.8fr)", "item", (task) => item(task.item)],
     ["Since", "76px", "num", (task) => since(task.since_us)],
-    ["State", "minmax(160px,2.8fr)", "second lines", (task) => stateWord(task.state, html`${task.state} <span class="why">${task.rerun ?? task.message}</span>`)],
+    ["State", "minmax(160px,2.8fr)", "second lines", (task) => stateWord(task.state, html`${task.state} <span class="why">${taskRemark(task)}</span>`)],
     about !== "host" && ["Host", "minmax(70px,.7fr)", "wide", (task) => html`<a href=${to("hosts", task.agent_id)}>${task.host}</a>`],
     !about && ["Role", "100px", "wide extra", (task) => roleName(task.role)],
     ...(use.size ? [["CPUs used", "76px", "num wide", used(0, (now) => now.cpus !== null && number(now.cpus))], ["Memory used", "130px", "num wide extra", used(1, (now) => bytes(now.bytes))]] : []),
@@ -128,7 +142,7 @@ export function taskList(ui, { rows, total }, about) {
     ...(about === "job" ? [] : resourceColumns((task) => task.resources).slice(use.size ? 2 : 0)),
   ].filter(Boolean);
   const key = (task) => (about === "job" ? task.task_id : task.number); // the history has no numbers
-  const whole = (task) => [task.task_id, task.item, task.message];
+  const whole = (task) => [task.task_id, task.item, taskRemark(task)];
   const more = () => ui.set({ limit: Math.min(5000, rows.length * 5) }, true);
   return html`${list(ui, { label: "Tasks", columns, items: rows, key, whole, link: (task) => to("tasks", task.framework_id, task.task_id) })}
     ${total > rows.length ? html`<p class="more">${number(rows.length)} of ${number(total)}. ${rows.length < 5000 ? html`<button @click=${more}>Show more</button>` : "A filter finds the others."}</p>` : nothing}`;

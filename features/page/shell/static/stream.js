@@ -6,24 +6,35 @@ const SILENCE_MS = 10000; // the server sends its clock every second
 
 // -- the session
 
+const SESSION = "session~";
+
+/** The sessions that a later sign-in has replaced, and whose end no master has confirmed yet. */
+const replacedSessions = () => localStorage.getItem("replaced")?.split(" ") ?? [];
+const setReplaced = (sessions) => (sessions.length ? localStorage.setItem("replaced", sessions.join(" ")) : localStorage.removeItem("replaced"));
+export const hasToken = () => Boolean(localStorage.getItem("token"));
+const hasSession = () => localStorage.getItem("token")?.startsWith(SESSION);
+
+function keepToken(token) {
+  const before = localStorage.getItem("token");
+  if (hasSession() && before !== token) setReplaced([...replacedSessions(), before]);
+  localStorage.setItem("token", token);
+}
+
 // `mesos-actor page` prints an address with a token. Storage is per port, and keeps the token out of shared links.
 const given = new URLSearchParams(location.search).get("token");
 if (given) {
-  localStorage.setItem("token", given);
+  keepToken(given);
   history.replaceState(null, "", location.pathname + location.hash);
 }
 
 const SIGN_IN = "You are not signed in, or your session has ended. For a link, run: mesos-actor page --link";
 const LINK = "#link="; // browsers do not send this part of an address, so it is in no proxy's log
-const SESSION = "session~";
 const SETTLE_MS = 10000; // a busy gateway may hear of a new session only after the leader has confirmed it
 let signedInAt = -Infinity;
 /** Why this page sends no more requests. Without a session, each would open the browser's dialog for a password. */
 let signedOut = "";
 
 export const randomDigits = () => Array.from(crypto.getRandomValues(new Uint8Array(32)), (byte) => byte.toString(16).padStart(2, "0")).join("");
-export const hasToken = () => Boolean(localStorage.getItem("token"));
-const hasSession = () => localStorage.getItem("token")?.startsWith(SESSION);
 
 /** The words of the page's own server for a failure; "" for those of a proxy, which are a page of HTML. */
 const reasonOf = async (response) => (response.headers.get("Content-Type")?.startsWith("text/plain") ? response.text() : "");
@@ -36,7 +47,7 @@ async function signIn() {
   const session = SESSION + randomDigits();
   const response = await fetch("session", { method: "POST", headers: { "Page-Link": link, "Page-Session": session } }).catch(() => null);
   if (response?.ok) {
-    localStorage.setItem("token", session);
+    keepToken(session);
     signedInAt = performance.now();
     return "";
   }
@@ -46,6 +57,16 @@ async function signIn() {
   return reason;
 }
 export const linkRefusal = signIn();
+
+/** Have the masters end a session. Resolves to whether it has ended. */
+async function endSession(session) {
+  const response = await send("sign-out", {}, null, "{}", session).catch(() => null);
+  const isEnded = [200, 401].includes(response?.status);
+  if (isEnded) setReplaced(replacedSessions().filter((other) => other !== session));
+  return isEnded;
+}
+linkRefusal.then(() => replacedSessions().forEach(endSession));
+
 // A link that is pasted into an open page loads nothing by itself.
 addEventListener("hashchange", (event) => {
   if (!location.hash.startsWith(LINK)) return;
@@ -57,14 +78,15 @@ addEventListener("storage", ({ key, newValue }) => {
   if (key === "token" && !newValue) signedOut ||= SIGN_IN;
 });
 
-/** Forget the token, and have the masters end the session. Resolves to what to tell the user. */
+/** Forget the token, and have the masters end all of this browser's sessions. Resolves to what to tell the user. */
 export async function signOut() {
-  const ending = hasSession() && send("sign-out", {}, null, "{}").catch(() => null);
+  const endings = [...replacedSessions(), ...(hasSession() ? [localStorage.getItem("token")] : [])].map(endSession);
   localStorage.removeItem("token");
-  if (!ending) return (signedOut = "You are signed out. To sign in again, open the address that `mesos-actor page` printed.");
+  setReplaced([]);
+  if (!endings.length) return (signedOut = "You are signed out. To sign in again, open the address that `mesos-actor page` printed.");
 
   signedOut = "Signing out …";
-  const isEnded = [200, 401].includes((await ending)?.status);
+  const isEnded = (await Promise.all(endings)).every(Boolean);
   const outcome = isEnded ? "You are signed out." : "This browser has forgotten your session, but no master has confirmed its end. It expires within 12 hours.";
   return (signedOut = `${outcome} For a new link, run: mesos-actor page --link`);
 }
@@ -85,8 +107,7 @@ function moveOn() {
   leaving = new AbortController();
 }
 
-function send(path, params, signal, body) {
-  const token = localStorage.getItem("token");
+function send(path, params, signal, body, token = localStorage.getItem("token")) {
   // The base drops a name and password in the address, which fetch refuses.
   const url = new URL(`${path}?${new URLSearchParams(params)}`, server + location.pathname);
   const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
@@ -100,15 +121,15 @@ async function request(...what) {
 }
 
 /**
- * Send an action, which takes effect once for each `key`. Resolves to the `refusal`, which is "" if the leader has
- * accepted the action, and to whether that answer `isFinal`.
+ * Send an action, which takes effect once for each `key`. Resolves to the `text` that the same command would print, to
+ * whether the action `isDone`, and to whether that answer `isFinal`.
  */
 export async function act(action, key) {
-  if (signedOut) return { refusal: signedOut, isFinal: true };
+  if (signedOut) return { text: signedOut, isDone: false, isFinal: true };
   const response = await request("action", { key }, null, JSON.stringify(action)).catch(() => null);
-  const unknown = "The page's server has not answered; whether the request was carried out is not known";
-  const refusal = response?.ok ? "" : (response && (await reasonOf(response))) || unknown;
-  return { refusal, isFinal: response?.status < 500 };
+  const text = response && (await reasonOf(response).catch(() => ""));
+  if (!text) return { text: "The page's server has not answered; whether the request was carried out is not known", isDone: false, isFinal: false };
+  return { text, isDone: response.ok, isFinal: response.status < 500 };
 }
 
 /** The JSON of `view` or `read`. Rejects if the server does not answer with it. */

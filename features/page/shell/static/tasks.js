@@ -40,21 +40,49 @@ function mergeTasks(job, past, recent, { state, host, words }) {
   return [...tasks.values()].filter(hasState).sort((a, b) => rank(a) - rank(b) || newestCrashFirst(a, b) || byName(a.task_id, b.task_id));
 }
 
-/** Add to a task what has become of its instance in a later job. */
-function withRerun(task, reruns) {
-  const [, name, index] = task.task_id.match(/^(.+?)\.(\d+)(\.\d+)?(:[\w-]+)?$/) ?? [];
+/** The group and the index of a task's instance, and its sidecar's name. */
+const partsOf = (task) => task.task_id.match(/^(.+?)\.(\d+)(?:\.\d+)?(:[\w-]+)?$/)?.slice(1) ?? [];
+
+/** Add to a task what has become of its instance in a later attempt or job. */
+function withRerun(job, task, reruns) {
+  const [name, index, sidecar] = partsOf(task);
   const found = reruns.find(({ group, indexes }) => group === name && indexes.some(([first, last]) => first <= index && index <= last));
-  return found ? { ...task, rerun: `rerun in job ${found.number}${found.state === "open" ? "" : `, ${found.state} there`}` } : task;
+  if (!found) return task;
+  if (found.number === job.number) return { ...task, is_made_good: !sidecar && !isLive(task) && task.state !== "finished" };
+  return { ...task, rerun: `rerun in job ${found.number}${found.state === "open" ? "" : `, ${found.state} there`}` };
+}
+
+/** A test of whether a task is of a report's group of failures, whose `indexes` are like "0,3-5" or "train.0,test.3-5". */
+function memberOf({ indexes }) {
+  const spans = [...indexes.matchAll(/(?:([^,]+)\.)?(\d+)(?:-(\d+))?(?:,|$)/g)];
+  return (task) => {
+    const [name, index] = partsOf(task);
+    return spans.some(([, group = name, first, last = first]) => group === name && +first <= index && index <= +last);
+  };
+}
+
+/** The failed tasks of the report's group number `failure`, or those whose error has the words. */
+function findByError(ui, job, failures, { failure, host = "", words }) {
+  const phrase = words.replaceAll('"', "").toLowerCase();
+  const hasPhrase = (text) => text.toLowerCase().includes(phrase);
+  const groups = failures.filter((group, at) => (failure ? at + 1 === +failure : hasPhrase(`${group.cause}\n${group.last_line}`))).map(memberOf);
+  const past = readPages(ui, { what: "tasks", id: job.id, state: "failed", hostname: host, words: failure ? words : "" });
+  const rows = past.rows.filter((task) => groups.some((has) => has(task)) || (!failure && hasPhrase(task.message)));
+  return { ...past, rows };
 }
 
 /** The section in which any task of a job can be found. */
-export function jobTasks(ui, job, recent, reruns) {
-  const wanted = parseFilter(ui.params.q, "state", "host");
-  const params = { what: "tasks", id: job.id, state: wanted.state ?? "", hostname: wanted.host ?? "", words: wanted.words };
-  const past = readPages(ui, params);
-  const rows = mergeTasks(job, past, recent, wanted).map((task) => withRerun(task, reruns));
+export function jobTasks(ui, job, recent, { reruns, failures }) {
+  const wanted = parseFilter(ui.params.q, "state", "host", "failure");
+  const lists = [];
+  if (!wanted.failure) lists.push(readPages(ui, { what: "tasks", id: job.id, state: wanted.state ?? "", hostname: wanted.host ?? "", words: wanted.words }));
+  // A number alone means an index or an item, and not an exit status.
+  if (wanted.failure || /\p{L}/u.test(wanted.words)) lists.push(findByError(ui, job, failures, wanted));
+
+  const past = { ...lists.find((some) => some.error || some.isPending || some.hasMore || some.gap), rows: lists.flatMap((some) => some.rows) };
+  const rows = mergeTasks(job, past, wanted.failure ? [] : recent, wanted).map((task) => withRerun(job, task, reruns));
   return html`<section aria-label="Tasks of the job"><header><h2>Tasks</h2><p>${past.isPending ? "" : `${past.hasMore ? "the newest " : ""}${number(rows.length)}`}</p></header>
-    <div class="tools">${filter(ui, 'id or item, "whole words", host:a417')}${stateChips(ui, ["failed", "running", "finished", "killed"])}</div>
+    <div class="tools">${filter(ui, 'id, item or error, "whole words", host:a417')}${stateChips(ui, ["failed", "running", "finished", "killed"])}</div>
     ${past.isPending && !rows.length ? nothing : taskList(ui, { rows }, "job")}${olderRows(past, "tasks")}</section>`;
 }
 
@@ -142,6 +170,7 @@ export function task(ui) {
       ${isLive(t) ? taskActions(ui, t) : nothing}
       ${t.message ? html`<h2>Why</h2><p class="answer">${t.message}</p>` : nothing}
       <dl>${fact("Job", html`<a class="inline" href=${to("jobs", t.framework_id)}>${t.framework}</a>`)}
+        ${fact("Later attempt", t.later && html`<a class="inline" href=${to("tasks", t.framework_id, t.later.task_id)}>${t.later.task_id}</a> ${stateWord(t.later.state)}`)}
         ${fact("Command", launches?.error ? html`<small>${launches.error}</small>` : launch?.command && html`<code>${launch.command}${launch.command.length >= 200 ? " …" : ""}</code>`)}
         ${fact("Item", launch?.item && html`<code>${launch.item}</code>`)}
         ${use(ui, t, launch)}${fact("Resources", t.all_resources.replaceAll(";", "; "))}${fact("Name", t.name)}${fact("Role", roleName(t.role))}

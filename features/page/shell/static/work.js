@@ -2,10 +2,11 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { frameworkActions } from "./actions.js";
+import { owedTimes, runs } from "./cron.js";
 import { isSmall, model, nowUs } from "./model.js";
 import { output } from "./output.js";
 import { RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, list } from "./parts.js";
-import { number, page, parseFilter, plural, roleName, since, span, stateChips, stateWord, table, to } from "./parts.js";
+import { number, page, parseFilter, plural, roleName, scheduledTime, since, span, stateChips, stateWord, table, to } from "./parts.js";
 import { pauseText, placeFacts, whyWaiting } from "./queue.js";
 import { measured, read, readPages, rowsOf } from "./reads.js";
 import { reportOf } from "./report.js";
@@ -15,13 +16,14 @@ import { jobTasks } from "./tasks.js";
 const MAX_ADDRESSES = 12;
 const MAX_NAMESPACES = 10;
 const MAX_ACTORS = 500;
-const ENDED_STATES = ["finished", "failed", "cancelled", "skipped"];
+export const ENDED_STATES = ["finished", "failed", "cancelled", "skipped"];
 const FILTER_KEYS = { owner: null, state: ["waiting", "running", "idle", ...ENDED_STATES] };
 const ended = (progress) => progress.done + progress.failed + progress.skipped;
 
 /** How a job is, as [sign, what there is to say beyond its state]. A problem's words are the leader's. */
 function judge(f) {
   const p = f.progress;
+  if (f.rerun_as) return [f.state, `rerun as job ${f.rerun_as}`];
   if (f.ended) return [f.state, f.outcome.replace(/^(finished|failed|cancelled|removed)(: |$)/, "")];
   const problem = problems().find((one) => one.framework_id === f.id && !one.agent_id);
   if (problem) return [problem.severity, problem.text];
@@ -73,7 +75,7 @@ export const noJobs = html`No recent jobs. Run one with: ${command("mesos-actor 
 
 export const jobName = (job) => html`${job.name} <small>${job.number}</small>`;
 /** The same for a list, where a name that is too long must not take the number with it. */
-const jobCell = (job) => html`<span class="named"><span class="lines">${job.name}</span> <small>${job.number}</small></span>`;
+const jobCell = (job) => html`<span class="named"><span class="lines">${job.name} ${job.scheduled && html`<small>${scheduledTime(job.scheduled)}</small>`}</span> <small>${job.number}</small></span>`;
 const whole = (job) => [job.name, judge(job)[1]];
 
 /** The history's filter for the jobs with this number, or this whole name. */
@@ -115,6 +117,7 @@ export function jobs(ui) {
     html`<div class="tools">${filter(ui, "name or number, owner:ann")}${stateChips(ui, ["running", "failed", "finished"])}${chips(ui, "Kind", "kind", [["", "all"], ...present.map((kind) => [kind, kind])])}</div>`,
     items.length ? list(ui, { label: "Jobs", items, whole, key: (f) => f.id, link: (f) => to("jobs", f.id), columns }) : past.isPending ? nothing : none,
     olderRows(past, "jobs"),
+    items.some((f) => f.cron_id && f.ended) ? html`<p class="more">A cron job's page has its earlier runs, which this list leaves out.</p>` : nothing,
   );
 }
 
@@ -137,25 +140,17 @@ function resources(ui, f, tasks) {
   return kinds().map((kind) => fact(RESOURCES[kind], f.used[kind] > 0 && `${now[kind] ? `${now[kind]} used of ` : ""}${amount(f.used[kind], kind)}`));
 }
 
-function definition(ui, f) {
+/** The job's definition as `text`; for a cron job also its runs and owed times. Null for a reader who gets none. */
+function readDefinition(ui, f) {
   const isKept = f.kind === "batch" ? f.progress || f.ended : ["service", "cron"].includes(f.kind) && f.connected && !f.ended;
-  if (!isKept || !f.may_read) return nothing;
-  const found = read(ui, { what: "definition", id: f.id, version: f.progress?.version ?? 0 }, () => f.kind === "batch");
-  const text = found?.text ? html`<pre tabindex="0" role="region" aria-label="The job's definition">${found.text}</pre>` : html`<p class="more">${found?.error}</p>`;
-  return html`<details class="definition"><summary>Definition</summary>${text}</details>`;
+  if (!isKept || !f.may_read) return null;
+  return read(ui, { what: "definition", id: f.id, version: f.progress?.version ?? 0 }, () => f.kind === "batch");
 }
 
-function runs(ui, cronJob) {
-  const { state = "" } = parseFilter(ui.params.q, "state");
-  const past = readPages(ui, { what: "jobs", cron_ids: cronJob.id, ...(state ? { state } : { live: "" }) });
-  const columns = [
-    ["Run", "minmax(110px,2fr)", "", jobCell],
-    ["State", "minmax(170px,3fr)", "second lines", jobState],
-    ["Ended", "130px", "num", (run) => (run.ended ? clock(run.since_us) : "")],
-  ];
-  const rows = { label: "Runs", items: past.rows, whole, key: (run) => run.id, link: (run) => to("jobs", run.id), columns };
-  return html`<section><header><h2>Runs</h2>${stateChips(ui, ["failed", "finished"])}</header>
-    ${past.rows.length ? list(ui, rows) : empty(past.isPending || past.error ? "" : `No ${state} runs.`)}${olderRows(past, "runs")}</section>`;
+function definition(found) {
+  if (found === null) return nothing;
+  const text = found?.text ? html`<pre tabindex="0" role="region" aria-label="The job's definition">${found.text}</pre>` : html`<p class="more">${found?.error}</p>`;
+  return html`<details class="definition"><summary>Definition</summary>${text}</details>`;
 }
 
 function actorTable(ui, f) {
@@ -193,7 +188,8 @@ export function job(ui) {
   if (!f) return page("", ui.path[1], model.view.obstacle || "The cluster does not know this job, or you may not see it.");
   const p = f.progress;
   const hasProblem = ["critical", "warning"].includes(judge(f)[0]);
-  const { report, curves, latest, reruns } = reportOf(ui, f);
+  const { report, curves, latest, ...fates } = reportOf(ui, f);
+  const defined = readDefinition(ui, f);
   let state = f.ended ? html`${stateWord(f.state)} ${since(f.since_us)} ago` : jobState(f);
   if (latest) state = html`${stateWord(latest.state)} with its rerun, <a href=${to("jobs", latest.number)}>job ${latest.number}</a>`;
   const dependents = f.ended ? [] : rowsOf(read(ui, { what: "dependents", id: f.id }));
@@ -202,12 +198,13 @@ export function job(ui) {
   return page(
     "job",
     f.name,
-    html`${f.kind === "cron" ? "cron job" : f.kind} ${f.number} ${hasProblem ? stateWord(judge(f)[0], "needs attention") : state}`,
+    html`${f.kind === "cron" ? "cron job" : f.kind} ${f.number}${f.scheduled && `, for ${scheduledTime(f.scheduled)}`} ${hasProblem ? stateWord(judge(f)[0], "needs attention") : state}`,
     html`<div class="account">
+      ${f.kind === "cron" ? owedTimes(ui, f, defined) : nothing}
       ${report}${problemsOf((one) => one.framework_id === f.id)}
       ${whyWaiting(ui, f)}
       ${curves}${f.kind === "actors" && !f.ended ? html`<section>${actorTable(ui, f)}</section>` : nothing}
-      ${f.kind === "cron" ? runs(ui, f) : jobTasks(ui, f, tasks.rows, reruns)}
+      ${f.kind === "cron" ? runs(ui, f, defined, jobState) : jobTasks(ui, f, tasks.rows, fates)}
       ${task ? output(ui, task, html`<h2>Output of <a class="inline" href=${to("tasks", f.id, task.task_id)}>${task.task_id}</a></h2>`) : nothing}
       ${hosts}
     </div>
@@ -217,13 +214,14 @@ export function job(ui) {
         ${f.kind === "batch" ? fact("Ends in about", left(f)) : fact(f.kind === "cron" ? "Schedule" : "Progress", progress(f))}
         ${f.kind === "service" && p ? [fact("Addresses", addresses(ui, f)), fact("Version", rollout(f))] : nothing}
         ${p?.scaling ? scaleFacts(p.scaling) : nothing}
-        ${fact("Run of", f.cron_id && html`<a class="inline" href=${to("jobs", f.cron_id)}>its cron job</a>`)}
+        ${fact("Scheduled", scheduledTime(f.scheduled))}
+        ${fact("Run", f.cron_id && html`${f.run} of <a class="inline" href=${to("jobs", f.cron_id)}>its cron job</a>`)}
         ${fact("Awaited by", dependents.length > 0 && dependents.map(dependent))}
         ${fact("Ended", f.ended && clock(f.since_us))}
         ${resources(ui, f, tasks)}${fact("Role", roleName(f.role))}${fact("Owner", f.principal)}
       </dl>
       ${hasProblem ? nothing : command(commandLine(f.state === "waiting" && f.kind !== "cron" ? "why" : "show", `${f.number}`))}
-      ${definition(ui, f)}${recentEvents(model.view, f.name)}
+      ${definition(defined)}${recentEvents(model.view, f.name)}
     </section>`,
   );
 }

@@ -39,8 +39,8 @@ def rerun_filters(unfinished: Sequence[JobStanding]) -> Iterator[dict[str, str]]
         yield {"reruns_of": ",".join(ids)}
 
     cron_ids = {time[0] for time in map(_time_of, unfinished) if time}
-    for ids in batched(sorted(cron_ids), MAX_IDS, strict=False):
-        yield {"cron_ids": ",".join(ids), "state": "finished"}
+    for chunk in batched(sorted(cron_ids), MAX_IDS, strict=False):
+        yield {"cron_ids": ",".join(chunk), "state": "finished"}
 
 
 def find_reruns(unfinished: Sequence[JobStanding], others: Iterable[JobStanding]) -> dict[str, int]:

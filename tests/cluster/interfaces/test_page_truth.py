@@ -469,6 +469,6 @@ def test_a_view_opens_at_its_top(tab: Any) -> None:
     assert tab.locator("main").evaluate("main => main.scrollTop") > 0
 
     tab.evaluate("window.requestAnimationFrame = (paint) => setTimeout(paint, 1000)")  # no "loading" comes between
-    go_to(tab, "Queue")
-    tab.get_by_role("heading", name="Queue", exact=True).wait_for()
-    assert tab.locator("main").evaluate("main => main.scrollTop") == 0
+    go_to(tab, "Events")
+    tab.locator(".stories").wait_for()
+    assert tab.locator("main").evaluate("main => [main.scrollHeight > main.clientHeight, main.scrollTop]") == [True, 0]

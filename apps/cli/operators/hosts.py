@@ -9,12 +9,12 @@ from mesos_actor.apps.cli.events import holder_text, local_time, poll
 from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
 from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printable
 from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.answers import accepted_trouble, cordon_answer, uncordon_answer
 from mesos_actor.features.job_client.shell.finding.names import agents_named
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.clients import MarkAgentGone
-from mesos_actor.protocol.messages.health import CRASHES, FEWER_RESOURCES
 from mesos_actor.protocol.messages.hosts import (
     ALL_VOLUMES,
     RESULTS,
@@ -72,7 +72,8 @@ def _cordon(cluster: Connection, host: str, reason: str, how: Drain | None) -> l
     agents = agents_of(cluster, host)
     for agent in agents:
         cluster.request(CordonAgent(new_id(), agent["agent_id"], reason, how))
-        print(f"{_name(agent)}: {'draining' if how else 'cordoned'}", flush=True)
+        was_draining = "drain" in (agent.get("cordon") or ())
+        print(cordon_answer(_name(agent), is_draining=how is not None or was_draining), flush=True)
     return agents
 
 
@@ -183,20 +184,12 @@ def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
     """
     for agent in agents_of(cluster, host):
         conditions = {condition["kind"]: condition["text"] for condition in agent.get("conditions", ())}
-        texts = [conditions[kind] for kind in (FEWER_RESOURCES, CRASHES) if kind in conditions]
-        trouble = "; ".join(texts) if agent["state"] == "active" else ""
+        trouble = accepted_trouble(conditions) if agent["state"] == "active" else ""
         if agent.get("cordon") or agent.get("failures") or trouble:
             cluster.request(UncordonAgent(new_id(), agent["agent_id"]))
-
-        if agent.get("cordon") and trouble:
-            result = f"uncordoned, but {printable(trouble)}; to accept that, uncordon it again"
-        elif agent.get("cordon"):
-            result = "uncordoned"
-        elif trouble:
-            result = f"accepted that {printable(trouble)}"
+            print(uncordon_answer(_name(agent), printable(trouble), was_cordoned=bool(agent.get("cordon"))))
         else:
-            result = "the host's failures are forgotten" if agent.get("failures") else "was not cordoned"
-        print(f"{_name(agent)}: {result}")
+            print(f"{_name(agent)}: was not cordoned")
 
 
 def gone(

@@ -34,7 +34,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "actors stop": ("name",),
     "apply": ("@batch",),
     "cron apply": ("@cron",),
-    "cron backfill": ("name", "--since", "1d"),
+    **dict.fromkeys(("cron backfill", "cron give-up"), ("name", "--since", "1d")),
     **{f"cron {verb}": ("name",) for verb in ("history", "trigger", "suspend", "resume", "remove")},
     **dict.fromkeys(("cordon", "drain", "uncordon"), ("host",)),
     **{f"maintenance {verb}": ("host",) for verb in ("schedule", "cancel", "down", "up")},

@@ -2,10 +2,12 @@
 
 import re
 import subprocess
+from contextlib import nullcontext
 
 import pytest
 
 from mesos_actor import Jobs
+from mesos_actor.features.job_client.shell.submitting import applying
 from mesos_actor.features.job_client.shell.submitting.applying import Options, deploy, read_deployment
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.access import PutSecret, SecretValue
@@ -193,6 +195,26 @@ def test_an_older_deployment_starts_no_migration_after_a_newer_one_has_begun(clu
 
     with pytest.raises(MesosActorError, match="Not applied: migrate"):
         list(older)
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize("text", [idle("job"), FILES["40-nightly"].replace("true", "true # {{ var.tag }}")])
+@pytest.mark.parametrize("rival", ["mine", "other"])
+def test_one_file_stops_only_for_another_definition(cluster, monkeypatch, is_new, text, rival):
+    file = cluster.write_file("job.toml", text)
+    client = Jobs(cluster.masters, key_dir=cluster.key_dir)
+    if not is_new:
+        client.apply(file, variables={"tag": "first"})
+
+    def overtaken(*arguments, **options):
+        monkeypatch.undo()
+        client.apply(file, variables={"tag": rival})
+        return applying._change(*arguments, **options)
+
+    monkeypatch.setattr(applying, "_change", overtaken)
+    with nullcontext() if rival == "mine" else pytest.raises(MesosActorError, match="since this deployment's plan"):
+        client.apply(file, variables={"tag": "mine"})
+    assert f"# {rival}" in cluster.ok("show", "0", "--definition")
 
 
 def test_a_wait_for_instances_that_find_no_host_ends(cluster: Cluster) -> None:

@@ -172,7 +172,7 @@ def _change(cluster: Connection, files: Sequence[Sequence[Step]], *, waits: bool
                 step.cluster = cluster = cluster.patient()
             step.await_turn()
             _verify_before(cluster, step, steps, is_first_of_file=step in first_of_files)
-            yield from step.change()
+            yield from step.change() if len(steps) > 1 else _change_alone(step)
             incomplete[left.popleft().name] = step
 
         for step in incomplete.values() if waits else ():
@@ -184,6 +184,19 @@ def _change(cluster: Connection, files: Sequence[Sequence[Step]], *, waits: bool
         raise MesosActorError(
             f"{error}, so this one stops.{rest} To deploy your files all the same, apply again"
         ) from None
+
+
+def _change_alone(step: Step) -> list[Applied]:
+    """Change a deployment's only step. Somebody who has applied the same definition meanwhile is no rival."""
+    while True:
+        try:
+            return list(step.change())
+        except Superseded:
+            survey = Survey(step.cluster, [step.name])
+            step.find(survey)
+            step.compare(survey, dry_run=False)
+            if not step.is_applied:
+                raise
 
 
 def _verify_before(cluster: Connection, step: Step, steps: Sequence[Step], *, is_first_of_file: bool) -> None:

@@ -73,6 +73,10 @@ class CronStep(Step):
         if self._changes:
             advice.warn(self.cluster, f"a run of {self.name}", spec.role, shapes_of(spec))
 
+    @property
+    def is_applied(self) -> bool:
+        return self.job is not None and not self._changes
+
     def _admit(self, *, dry_run: bool) -> None:
         data = self._unadmitted
         spec = cron_spec(data).batch

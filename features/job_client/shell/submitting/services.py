@@ -105,6 +105,10 @@ class ServiceStep(Step):
             shapes = [self._spec] if self._spec.instances or self._spec.scale else []
             advice.warn(self.cluster, self.name, self._spec.role, shapes)
 
+    @property
+    def is_applied(self) -> bool:
+        return self.job is not None and not (self._plan.get("changes") or self._before["removing"])
+
     def _read_state(self, survey: Survey) -> JsonObject:
         if self.job is None:
             return {}

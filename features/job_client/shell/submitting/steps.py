@@ -168,6 +168,11 @@ class Step(ABC):
         return True
 
     @property
+    def is_applied(self) -> bool:
+        """Whether `compare` has found a job that has this definition."""
+        return False
+
+    @property
     def needs_new_admission(self) -> bool:
         """Whether earlier steps have taken so long that the masters may have dropped what this one has sent."""
         return time.monotonic() - self._begun_s > FRESH_S

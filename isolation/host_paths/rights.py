@@ -95,7 +95,7 @@ class ReadRules(NamedTuple):
             raise OSError(errno.EINVAL, "not a regular file")
 
         with contextlib.ExitStack() as on_error:
-            on_error.enter_context(file)
+            on_error.callback(file.close)
             if refusal := self._refusal(file.fileno()):
                 raise PermissionError(errno.EACCES, refusal)
             on_error.pop_all()

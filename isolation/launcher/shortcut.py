@@ -54,13 +54,19 @@ def prepare(shortcut: Shortcut, lease: int) -> Iterator[dict[str, str]]:
         for kind, previous in raise_soft_limits(shortcut.least_limits).items():
             undo.callback(set_limit, kind, previous)
         for stream in range(3):
-            original = undo.enter_context(closed_after(os.dup(stream)))
+            original = _closed_by(undo, os.dup(stream))
             undo.callback(os.dup2, original, stream)
 
         _redirect_streams(shortcut, lease)
         env = shortcut.env | {name: path for name, path in shortcut.directory_env.items() if os.path.isdir(path)}
         LEASE.check(lease)
         yield env
+
+
+def _closed_by(stack: ExitStack, descriptor: int) -> int:
+    """`ExitStack.enter_context` imports `inspect`, which a confined child may be unable to do."""
+    stack.callback(os.close, descriptor)
+    return descriptor
 
 
 def _create_files(shortcut: Shortcut) -> None:
@@ -78,9 +84,9 @@ def _create_files(shortcut: Shortcut) -> None:
 def _redirect_streams(shortcut: Shortcut, lease: int) -> None:
     input_path, output_path, error_path = shortcut.streams
     with ExitStack() as opened:
-        source = opened.enter_context(closed_after(_open_existing(input_path, os.O_RDONLY)))
+        source = _closed_by(opened, _open_existing(input_path, os.O_RDONLY))
         outputs = {
-            path: opened.enter_context(closed_after(_open_output(path, lease, appends=shortcut.appends)))
+            path: _closed_by(opened, _open_output(path, lease, appends=shortcut.appends))
             for path in {output_path, error_path}
         }
 

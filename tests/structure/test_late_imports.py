@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.structure.sources import PRODUCT, ROOT, modules, nodes, tree
 
 BEFORE_CONFINEMENT = {
@@ -26,14 +28,26 @@ def lazy_names_in_use(path: Path) -> set[str]:
     return lazy & {node.id for node in nodes(path) if isinstance(node, ast.Name) and node not in unevaluated}
 
 
-def test_the_launcher_imports_nothing_late_because_a_confined_child_cannot() -> None:
+def loaded_by(module: str) -> list[Path]:
     program = (
-        "import sys, mesos_actor.isolation.launcher.launcher\n"
+        f"import sys, mesos_actor.isolation.{module}\n"
         "for name, module in list(sys.modules.items()):\n"
         "    if name.startswith('mesos_actor.'): print(module.__file__)"
     )
     files = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True).splitlines()
-    loaded = [Path(file).resolve() for file in files]
+    return [Path(file).resolve() for file in files]
+
+
+@pytest.mark.parametrize("module", ["launcher.launcher", "host_paths.helper_main"])
+def test_a_process_that_drops_its_rights_enters_no_context_on_a_stack(module: str) -> None:
+    """That method imports `inspect`, and the task's user may be unable to read a Python in root's home."""
+    users = [path.name for path in loaded_by(module) if ".enter_context(" in path.read_text()]
+
+    assert users == []
+
+
+def test_the_launcher_imports_nothing_late_because_a_confined_child_cannot() -> None:
+    loaded = loaded_by("launcher.launcher")
 
     late = {str(path.relative_to(ROOT)): names for path in loaded if (names := lazy_names_in_use(path))}
 

@@ -6,9 +6,10 @@ lack of space ends that time early, in this order:
 
 1. Caches lose what nothing uses, because that can be fetched or built again.
 2. The running tasks are measured. A task's **share** is its disk request, or else the part of the disk that it has of
-   the memory. What tasks hold above their shares is their **overuse**. That is the cause of the shortage if it is as
-   large as the headroom (see below), or larger than all ended sandboxes. Then the task with the most is killed, and no
-   sandbox goes: a task that writes in a loop would take that space too.
+   the memory. What tasks hold above their shares, in files that have changed within the last hour, is their
+   **overuse**. That is the cause of the shortage if it is as large as the headroom (see below), or larger than all
+   ended sandboxes. Then the task with the most is killed, and no sandbox goes: a task that writes in a loop would take
+   that space too.
 3. The sandboxes of ended tasks go, oldest first, if they hold a noticeable part of what is missing. For a launch
    that knows how much it needs, they go only if they hold all of it.
 4. Last come unfetched results and running tasks. Results go only if that ends the shortage. A task is killed only if

@@ -163,10 +163,16 @@ class DiskPressure:
         overuses = []
         for name, size in self._sizes.items():
             if name in self._workload.containers:
-                excess, overuse = (size.inodes, size.inodes) if request.counts_inodes else self._bytes_above(size)
+                excess, overuse = (
+                    (size.inodes, size.inodes - size.settled_inodes)
+                    if request.counts_inodes
+                    else self._bytes_above(size)
+                )
                 excesses.append((name, excess))
                 if overuse > 0:
                     overuses.append((name, overuse))
+        if request.counts_inodes:  # nobody has a share of those, so many modest tasks must not add up to a cause
+            overuses = sorted(overuses, key=lambda pair: pair[1])[-1:]
         self._send(ctx, replace(request, excesses=tuple(excesses), overuses=tuple(overuses)))
 
     @handles(RoomMade, sender=Sender.PORT)
@@ -216,11 +222,11 @@ class DiskPressure:
             self._ending = None
 
     def _bytes_above(self, size: SandboxSize) -> tuple[int, int]:
-        """Return how far a running container is above its disk request, and above its share."""
+        """Return how far a running container is above its disk request, and its overuse (protocol/retention.py)."""
         entry = self._workload.containers[size.container_id]
         resources = entry.total.now()[0] if isinstance(entry, Executor) else entry.task.resources
         share_bytes = resources.disk_bytes() or default_disk_mib(resources, self._settings.resources) * MIB
-        return size.used_bytes - resources.disk_bytes(), size.used_bytes - share_bytes
+        return size.used_bytes - resources.disk_bytes(), size.used_bytes - max(share_bytes, size.settled_bytes)
 
     # -- launches ---------------------------------------------------------------------------------------------------
 

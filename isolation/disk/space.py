@@ -213,7 +213,7 @@ def _size(container_id: ContainerId, usage: DiskUsage, download_bytes: int) -> S
     text += f", and more that cannot be measured, because {usage.incomplete}" if usage.incomplete else ""
     text += f", and a download of {shown_size(download_bytes)}" if download_bytes else ""
     used_bytes = usage.used_bytes + download_bytes
-    return SandboxSize(container_id, used_bytes, usage.entries, text)
+    return SandboxSize(container_id, used_bytes, usage.entries, text, usage.settled_bytes, usage.settled_entries)
 
 
 def _space_report(work_dir: Path, now: Space, what: Lacking, missing: int) -> DiskSpace:

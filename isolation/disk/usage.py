@@ -34,6 +34,8 @@ MAX_LINKED = 200_000
 """Maximum hard-linked files remembered. Further ones are counted once per link."""
 BLOCK_BYTES = 512
 """The unit of st_blocks, whatever the file system's own."""
+SETTLED_S = 3_600
+"""The time without a change after which a file no longer counts as something that its task is writing."""
 AGENTS_OWN = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 """Errors caused by the agent's own resource limits, not by the sandbox."""
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -49,6 +51,9 @@ class DiskUsage(msgspec.Struct, frozen=True):
     biggest: str = ""
     """Relative path of the directory whose direct files use the most space; empty for the top, or without files."""
     biggest_bytes: int = 0
+    settled_bytes: int = 0
+    """The part of `used_bytes` in files that have not changed for SETTLED_S."""
+    settled_entries: int = 0
 
     def __add__(self, other: DiskUsage) -> DiskUsage:
         with_biggest = max(self, other, key=lambda usage: usage.biggest_bytes)
@@ -56,6 +61,8 @@ class DiskUsage(msgspec.Struct, frozen=True):
             with_biggest,
             used_bytes=self.used_bytes + other.used_bytes,
             entries=self.entries + other.entries,
+            settled_bytes=self.settled_bytes + other.settled_bytes,
+            settled_entries=self.settled_entries + other.settled_entries,
             incomplete=self.incomplete or other.incomplete,
         )
 
@@ -85,6 +92,9 @@ class DiskWalk:
         self._open: list[_Directory] = []
         self._biggest = ""
         self._biggest_bytes = 0
+        self._settled_before_s = time.time() - SETTLED_S
+        self._settled_bytes = 0
+        self._settled_entries = 0
         descriptor = os.open(path, _DIRECTORY)
         found = os.fstat(descriptor)
         self._device = found.st_dev
@@ -110,7 +120,15 @@ class DiskWalk:
 
     def _found(self, incomplete: str = "") -> DiskUsage:
         self.close()
-        return DiskUsage(self._used_bytes, self._entries, incomplete, self._biggest, self._biggest_bytes)
+        return DiskUsage(
+            self._used_bytes,
+            self._entries,
+            incomplete,
+            self._biggest,
+            self._biggest_bytes,
+            self._settled_bytes,
+            self._settled_entries,
+        )
 
     def _enter(self, name: str, descriptor: int) -> None:
         try:
@@ -141,6 +159,8 @@ class DiskWalk:
         except OSError as error:
             return _trouble(error)
         self._entries += 1
+        is_settled = found.st_ctime < self._settled_before_s  # unlike the time of modification, a task cannot set this
+        self._settled_entries += is_settled
         if found.st_dev != self._device:
             return ""
         if stat.S_ISDIR(found.st_mode):
@@ -151,6 +171,7 @@ class DiskWalk:
         elif found.st_nlink < 2 or self._is_first(found):
             self._used_bytes += found.st_blocks * BLOCK_BYTES
             here.file_bytes += found.st_blocks * BLOCK_BYTES
+            self._settled_bytes += found.st_blocks * BLOCK_BYTES if is_settled else 0
         return ""
 
     def _descend(self, name: str, here: int) -> str:
@@ -324,7 +345,7 @@ def _counted(target: ScanTarget) -> int | None:
 def _look(target: ScanTarget, usage: DiskUsage, counted: int | None) -> Look:
     """Combine the results: the quota's count is authoritative, and the scan shows where the space is used."""
     if counted is not None:
-        usage = DiskUsage(counted, usage.entries, "", usage.biggest, usage.biggest_bytes)
+        usage = msgspec.structs.replace(usage, used_bytes=counted, incomplete="")
     return Look(target.container_id, usage)
 
 

@@ -41,6 +41,9 @@ class SandboxSize(Value, frozen=True):
     inodes: int
     text: str = ""
     """A human-readable description that names the largest directory."""
+    settled_bytes: int = 0
+    """The part of `used_bytes` in files that have not changed for an hour."""
+    settled_inodes: int = 0
 
 
 class SandboxSizes(Message, frozen=True):

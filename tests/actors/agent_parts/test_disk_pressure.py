@@ -181,6 +181,29 @@ def test_whatever_needs_space_the_port_learns_who_is_above_its_share(bench: Benc
     assert request.is_for_headroom == (need == "headroom")
 
 
+def test_only_what_a_task_has_written_lately_makes_it_the_cause(bench: Bench) -> None:
+    steady, loop = (launch(bench, command(name)) for name in ("steady", "loop"))
+    bench.port(FULL)
+    bench.port(RoomMade(needs_sizes=True))
+
+    sizes = (
+        SandboxSize(steady, 1_000 * GIB, 1, settled_bytes=1_000 * GIB),
+        SandboxSize(loop, 900 * GIB, 1, settled_bytes=700 * GIB),
+    )
+
+    assert only(MakeRoom, bench.port(SandboxSizes(sizes))).overuses == ((loop, 200 * GIB),)
+
+
+def test_the_inodes_of_modest_tasks_do_not_add_up_to_a_cause(bench: Bench) -> None:
+    names = [launch(bench, command(name)) for name in "abc"]
+    bench.port(DiskSpace(GIB, 0, "inodes", 1_000, "full", free_inodes=5))
+    bench.port(RoomMade(needs_sizes=True))
+
+    sizes = tuple(SandboxSize(name, MIB, inodes) for name, inodes in zip(names, (400, 500, 400), strict=True))
+
+    assert only(MakeRoom, bench.port(SandboxSizes(sizes))).overuses == ((names[1], 500),)
+
+
 def test_all_missing_inodes_are_asked_for_at_once(bench: Bench) -> None:
     messages = bench.port(DiskSpace(GIB, 0, "inodes", 1_000, "full", free_inodes=5))
 

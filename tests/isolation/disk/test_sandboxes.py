@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.isolation.disk import usage
 from mesos_actor.isolation.disk import usage as disk_usage
 from mesos_actor.isolation.disk.limit import ProjectIds, disk_limitation
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
@@ -170,3 +171,14 @@ def test_file_system_without_project_quotas_says_how_to_get_them(tmp_path: Path)
         ProjectQuotas("/proc")
     assert str(caught.value).startswith("/proc: ")
     assert any(word in str(caught.value) for word in ("prjquota", "quotactl_fd", "only root"))
+
+
+def test_a_walk_tells_what_has_not_changed_for_a_while(tmp_path, monkeypatch) -> None:
+    (tmp_path / "data").write_bytes(b"x" * 65_536)
+    os.utime(tmp_path / "data", (0, 0))
+    assert usage.measured(str(tmp_path)).settled_bytes == 0
+
+    monkeypatch.setattr(usage, "SETTLED_S", -60)
+    found = usage.measured(str(tmp_path))
+    assert found.settled_bytes == 512 * (tmp_path / "data").stat().st_blocks
+    assert found.settled_entries == 1

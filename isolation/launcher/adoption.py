@@ -20,6 +20,7 @@ from mesos_actor.isolation.confinement.wait_loops import FAILED
 from mesos_actor.isolation.launcher import cgroup_members
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.container import RELAY_KILLED, Container, signal_one
+from mesos_actor.isolation.launcher.output_note import has_ended_orderly
 from mesos_actor.isolation.launcher.wire import TEXT_DIED_STARTING, TEXT_HOST_RESTARTED, TEXT_LAUNCHER_DIED
 from mesos_actor.runtime.system.portable_calls import pidfd_open
 
@@ -143,7 +144,7 @@ class Adoption:
 
         if not self._is_main(container, tree.stat_of(container.pid)):
             return
-        if self._take_copiers_code(container) == 0:
+        if self._take_copiers_code(container) == 0 or has_ended_orderly(container.cwd):
             container.copier = (0, 0)
         else:
             container.output_loss = RELAY_KILLED

@@ -16,7 +16,8 @@ WARNINGS_NAME = ".warnings"
 """The name of the file in the sandbox that holds our warnings about a task."""
 LOSS_LINK = ".output.lost"
 """The name of a symbolic link in the sandbox, whose text is the errno of a write of the task's output that has failed.
-Unlike a file, a link usually fits on a full disk. Unlike an exit status, it reaches a later launcher too.
+Unlike a file, a link usually fits on a full disk. Unlike an exit status, it reaches a later launcher too. A relay that
+outlives its launcher and has lost nothing leaves the text 0, since an older kernel does not tell how it has ended.
 """
 
 
@@ -51,12 +52,28 @@ def note_loss(error: OSError, sandbox: str = ".", dir_fd: int | None = None) -> 
     return True
 
 
+def note_orderly_end(dir_fd: int) -> None:
+    """Tell a later launcher that the task has closed its streams, and that all its output is written."""
+    with suppress(OSError):  # the launcher then takes the output for incomplete
+        os.symlink("0", LOSS_LINK, dir_fd=dir_fd)
+
+
+def has_ended_orderly(sandbox: str) -> bool:
+    """Whether `note_orderly_end` has left its link."""
+    return _read_loss(sandbox) == 0
+
+
 def find_loss(sandbox: str) -> str:
     """Return the cause that `note_loss` has left; empty if there is none."""
+    number = _read_loss(sandbox)
+    return os.strerror(number) if number else ""
+
+
+def _read_loss(sandbox: str) -> int | None:
     for top in {sandbox, files_of(sandbox)}:
-        with suppress(OSError, ValueError, OverflowError):  # usually there is no link
-            return os.strerror(int(os.readlink(f"{top}/{LOSS_LINK}")))
-    return ""
+        with suppress(OSError, ValueError):  # usually there is no link
+            return min(abs(int(os.readlink(f"{top}/{LOSS_LINK}"))), 255)  # a task can make the link too
+    return None
 
 
 def _write(sandbox: str, name: str, flags: int, data: bytes) -> None:

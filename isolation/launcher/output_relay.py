@@ -21,7 +21,7 @@ from typing import NamedTuple, NoReturn
 
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.container import RELAY_KILLED, Container
-from mesos_actor.isolation.launcher.output_note import find_loss, note_loss
+from mesos_actor.isolation.launcher.output_note import find_loss, note_loss, note_orderly_end
 from mesos_actor.isolation.launcher.process_names import RELAY_NAME
 from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES, Program
 from mesos_actor.isolation.launcher.spawn import close_descriptors
@@ -86,6 +86,7 @@ def _relay(streams: list[_Stream], sandbox: int, capacity_bytes: int, finish: in
     """Copy until the pipes have no writers, or `finish` is readable. Returns the errno of a failed write, or 0. With
     a waiting reader, the pipe of such a write is closed, which is the only way to tell its writers. Without one the
     task goes on, since a service must outlast a disk that was full for a moment."""
+    launcher = os.getppid()
     failure = 0
     pause_ms = LEAST_PAUSE_MS
     while streams:
@@ -112,6 +113,9 @@ def _relay(streams: list[_Stream], sandbox: int, capacity_bytes: int, finish: in
                     os.close(stream.file)
                 except OSError as error:  # NFS tells of a full disk only now
                     failure = error.errno or errno.EIO
+
+    if not failure and os.getppid() != launcher:
+        note_orderly_end(sandbox)
     return failure
 
 

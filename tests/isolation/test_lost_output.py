@@ -142,7 +142,7 @@ def test_a_task_that_ends_just_after_its_copier_does_not_succeed_under_a_later_l
 
 
 @pytest.mark.parametrize("job", ["client"], indirect=True)
-@pytest.mark.parametrize("closes_under", ["first launcher", "later launcher"])
+@pytest.mark.parametrize("closes_under", ["first launcher", "later launcher", "no launcher"])
 def test_a_task_may_close_its_streams(job: Job, closes_under: str) -> None:
     if not orphans_end_is_told():
         pytest.skip("a later launcher learns no exit status on this host")
@@ -152,9 +152,13 @@ def test_a_task_may_close_its_streams(job: Job, closes_under: str) -> None:
 
     if closes_under == "later launcher":
         replace_launcher(job)
+    elif closes_under == "no launcher":  # then nobody gets the relay's exit status, as on an older kernel
+        kill_launcher(job)
     task.go_on("first")
     wait_for_end(copier.pid)
-    if closes_under == "first launcher":
+    if closes_under == "no launcher":
+        job.run("true", fresh_container=True)
+    elif closes_under == "first launcher":
         job.run("true", fresh_container=True)  # the launcher has seen that end by then
         replace_launcher(job)
     task.go_on("last")

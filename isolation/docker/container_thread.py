@@ -32,6 +32,7 @@ from mesos_actor.isolation.docker.spec import (
     persistent_mounts,
     spec_of,
     volume_error,
+    zone_mounts,
 )
 from mesos_actor.isolation.host_paths.accounts import refresh_account
 from mesos_actor.isolation.host_paths.processes import cancelled_by, helper_of
@@ -153,7 +154,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             if launch.command.container is not None and launch.command.container.network == "own":
                 add_warning(self.sandbox, OPEN_NETWORK_WARNING)
             parameters["HostConfig"]["Mounts"] += persistent_mounts(launch, self.sandbox)
-            parameters["HostConfig"]["Mounts"] += mounted_secrets(launch, self.sandbox)
+            parameters["HostConfig"]["Mounts"] += mounted_secrets(launch, self.sandbox) + zone_mounts(launch)
             self._stop_if_cancelled()
             engine_id = self._create(parameters)
             state = self._engine.inspect(engine_id)

@@ -21,7 +21,7 @@ from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES, QUOTA_MIN_US
 from mesos_actor.isolation.network.host_address import find_cluster_address
 from mesos_actor.isolation.pipeline.command import CommandError, directory_of, launch_environment
 from mesos_actor.isolation.pipeline.paths import SANDBOX_INSIDE
-from mesos_actor.isolation.pipeline.time_zones import zone_in_image
+from mesos_actor.isolation.pipeline.time_zones import find_zone_mount
 from mesos_actor.isolation.pipeline.volumes import hand_over, sandbox_owner
 from mesos_actor.isolation.privacy.plan import SECRETS_INSIDE, secret_mounts
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
@@ -267,8 +267,7 @@ def create_parameters(
     ours = {environment.SECRETS: SECRETS_INSIDE} if launch.secrets else {}
     if spec.ports:
         ours[environment.PORTS] = ports_text(spec.ports)
-    zone = zone_in_image(command, has_file=lambda _: False)  # only the engine sees the image's files
-    env = launch_environment(launch, SANDBOX_INSIDE, {**extra, **ours}, zone)
+    env = launch_environment(launch, SANDBOX_INSIDE, {**extra, **ours})
     mounts = [_mount(volume) for volume in (Volume(sandbox, SANDBOX_INSIDE), *spec.volumes)]
     host: dict[str, Any] = {
         "NetworkMode": _NETWORKS[spec.network],
@@ -364,6 +363,17 @@ def mounted_secrets(launch: LaunchContainer, sandbox: str) -> list[dict[str, Any
     except (InvalidInput, OSError) as error:
         raise CommandError(f"secrets: cannot be stored: {error}") from None
     return [_mount(Volume(*pair, read_only=True)) for pair in secret_mounts(launch, str(directory), SANDBOX_INSIDE)]
+
+
+def zone_mounts(launch: LaunchContainer) -> list[dict[str, Any]]:
+    """Return the mount of the job's time zone, unless a volume has that file. Only the engine sees the image's."""
+    zone = find_zone_mount(launch.command)
+    if zone is None:
+        return []
+    file, target = zone
+    if any(Path(target).is_relative_to(volume.container_path) for volume in spec_of(launch.command).volumes):
+        return []
+    return [_mount(Volume(str(file), target, read_only=True))]
 
 
 def _mount(volume: Volume) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from mesos_actor.isolation.host_paths.home_states import FIRST_PERSON_ID
 from mesos_actor.isolation.host_paths.rights import Reader
 from mesos_actor.isolation.launcher.program import UMASK
 from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, as_at_home
-from mesos_actor.isolation.pipeline.time_zones import zone_on_host
+from mesos_actor.isolation.pipeline.time_zones import zone_variables
 from mesos_actor.protocol import environment, passed_variables
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -122,8 +122,7 @@ def environment_of(
     """
     has_image = bool(launch.command.image)
     inherited = _inherited(None if has_image else owner_of(launch.command.user), has_image)
-    zone = {} if has_image else zone_on_host(launch.command)
-    env = launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults, **zone})
+    env = launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults})
     if not has_image:  # the agent's Python also runs inside tasks, for example as the worker of calls
         add_library_path(env)
     if shell := shell_of(launch):
@@ -156,7 +155,7 @@ def launch_environment(
     launch: LaunchContainer, sandbox: str, extra: Mapping[str, str], defaults: Mapping[str, str] = _NONE
 ) -> dict[str, str]:
     """As `environment_of`, but inherit nothing from the agent."""
-    result = {**launch.default_env, **defaults}
+    result = {**launch.default_env, **defaults, **zone_variables(launch.command)}
     if launch.secrets:
         result.update(passed_on(launch))
     result.update((name, value) for name, value in launch.command.env.items() if name not in environment.RESERVED)

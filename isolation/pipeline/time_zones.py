@@ -1,7 +1,6 @@
 """Puts a task into a time zone. The C library silently takes UTC for a zone that it has no file for."""
 
 import re
-from collections.abc import Callable
 from functools import lru_cache
 from importlib.util import find_spec
 from pathlib import Path
@@ -14,22 +13,23 @@ ZONE_FILES = "/usr/share/zoneinfo"
 _IS_ZONE = re.compile(r":?([A-Za-z][\w+-]*(?:/[\w+-]{1,50}){0,3})", re.ASCII).fullmatch
 
 
-def zone_on_host(command: Command) -> dict[str, str]:
-    """Return the variables that put a task without an image into the zone that its job asks for."""
+def zone_variables(command: Command) -> dict[str, str]:
+    """Return the variables that put a task into the zone that its job asks for."""
     zone = command.env.get(TIME_ZONE)
-    return {"TZ": zone, **zone_files(zone)} if zone else {}
+    if not zone:
+        return {}
+    return {"TZ": zone} if command.image else {"TZ": zone, **zone_files(zone)}
 
 
-def zone_in_image(command: Command, has_file: Callable[[str], bool]) -> dict[str, str]:
-    """Like `zone_on_host`, for an image. One that lacks the zone's file gets the zone's present rule."""
+def find_zone_mount(command: Command) -> tuple[Path, str] | None:
+    """Return the file of the job's zone, and the path at which an image needs it; None if it needs none. Many images
+    have no such files, and a rule in `TZ` would not do: Node and Go understand only names."""
     zone = command.env.get(TIME_ZONE, "")
-    packaged = _find_packaged(zone)
-    if packaged is None or has_file(f"{ZONE_FILES}/{zone}"):
-        return {"TZ": zone} if zone else {}
-
-    # The last line of a zone's file is that rule, as a value for TZ (RFC 8536).
-    rule = packaged[1].read_bytes().rstrip(b"\n").rpartition(b"\n")[2]
-    return {"TZ": rule.decode("ascii")}
+    packaged = _find_packaged(zone) if zone != "UTC" else None
+    if packaged is None:
+        return None
+    folder, file = packaged
+    return file, str(Path(ZONE_FILES, file.relative_to(folder)))
 
 
 @lru_cache(100)

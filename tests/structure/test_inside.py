@@ -77,7 +77,6 @@ JOINS = {
     "pipeline/stubs.provide": "a digest, in the agent's own directory",
     "pipeline/stubs._write": "checked names of single files, in a new directory that only the agent can enter",
     "pipeline/time_zones._find_packaged": "a checked name without dots, in the installed package tzdata",
-    "pipeline/time_zones.zone_in_image": "the name of one of tzdata's files, which the caller resolves in the image",
     "checkpoint_links._note_of": "the name of a sandbox, in a directory that only the agent can write",
     "checkpoint_links.write_link": "likewise; the note's text is a checked name and the agent's own directory",
     "checkpoint_links.find_link": "the text of such a note",

@@ -133,6 +133,17 @@ def test_an_entry_point_prepares_its_files_and_drops_to_its_own_user(
             assert subprocess.call(["test", "-e", private], user=user, group=group, extra_groups=[]) == 1
 
 
+@pytest.mark.parametrize("starts_as", ["root", "app"])
+def test_an_image_without_zone_files_is_in_its_jobs_zone(team: TeamBench, starts_as: str) -> None:
+    command = replace(team.command("date -d @0 +%H:%M", starts_as), env={"MESOS_ACTOR_TIME_ZONE": "Asia/Kolkata"})
+    name = ContainerId("zone")
+
+    team.send(LaunchContainer(name, FRAMEWORK, command, Resources.of(mem=200), private=True))
+    team.expect(ContainerExited, name)
+
+    assert (team.sandbox(name) / "stdout").read_text() == "05:30\n"
+
+
 def test_its_root_has_the_teams_rights_on_the_host_and_no_more(
     team: TeamBench, monkeypatch: pytest.MonkeyPatch
 ) -> None:

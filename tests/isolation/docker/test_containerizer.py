@@ -325,6 +325,18 @@ def test_a_team_cannot_load_a_tarball(
     assert engine.loaded == []
 
 
+def test_a_jobs_zone_is_given_by_name_with_its_file(bench, make_launch, engine) -> None:
+    env = {"MESOS_ACTOR_TIME_ZONE": "Europe/Berlin"}
+    bench.send(make_launch(A, Command(("true",), env=env, container=ContainerSpec("app"))))
+    bench.expect(ContainerExited, A)
+
+    parameters = only(engine).parameters
+    mount = parameters["HostConfig"]["Mounts"][1]
+    assert "TZ=Europe/Berlin" in parameters["Env"]
+    assert mount["Target"] == "/usr/share/zoneinfo/Europe/Berlin"
+    assert Path(mount["Source"]).read_bytes().startswith(b"TZif")
+
+
 def test_volume_is_given_with_its_links_resolved(
     bench: Any, make_launch: MakeLaunch, engine: PretendedEngine, tmp_path: Path
 ) -> None:

@@ -1,4 +1,4 @@
-"""A task whose job names a zone computes its days in that zone, whatever files its host or its image has."""
+"""A task whose job names a zone computes its days in that zone, whatever files its host has."""
 
 import subprocess
 
@@ -7,7 +7,7 @@ import pytest
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.isolation.pipeline import time_zones
-from mesos_actor.isolation.pipeline.time_zones import zone_in_image, zone_on_host
+from mesos_actor.isolation.pipeline.time_zones import zone_variables
 
 TIMES = {
     "Asia/Tokyo": "2025-12-01T05:00:00+09:00",
@@ -25,22 +25,15 @@ def commands_of_a_run(zone):
 
 
 @pytest.mark.parametrize("zone", TIMES)
-@pytest.mark.parametrize("place", ["host", "image"])
-def test_date_prints_the_scheduled_time_without_the_zones_file(zone, place, tmp_path, monkeypatch):
+def test_date_prints_the_scheduled_time_without_the_zones_file(zone, tmp_path, monkeypatch):
     monkeypatch.setattr(time_zones, "ZONE_FILES", str(tmp_path))
     monkeypatch.setattr(time_zones, "zone_files", time_zones.zone_files.__wrapped__)
     commands = commands_of_a_run(zone)
     assert len(commands) == 3
 
     for command in commands:
-        variables = zone_on_host(command) if place == "host" else zone_in_image(command, lambda _: False)
+        variables = zone_variables(command)
         env = {"TZDIR": str(tmp_path)} | variables
         assert (
             subprocess.check_output(["date", "-d", TIMES[zone], "-Iseconds"], env=env, text=True).strip() == TIMES[zone]
         )
-
-
-def test_an_image_with_the_zones_file_gets_its_name():
-    command, *_ = commands_of_a_run("Asia/Tokyo")
-
-    assert zone_in_image(command, {"/usr/share/zoneinfo/Asia/Tokyo"}.__contains__) == {"TZ": "Asia/Tokyo"}

@@ -115,9 +115,10 @@ def fill_uri(text: str, values: Mapping[str, str]) -> Uri:
     return replace(uri, path=fill(uri.path, in_path), output_file=fill(uri.output_file, values))
 
 
-def check_supported(text: str, field: str) -> None:
-    """Raise InvalidInput if `text` has a placeholder that only GNU parallel knows."""
-    match = _UNSUPPORTED.search(text)
+def check_supported(text: str, field: str, columns: tuple[str, ...] = ()) -> None:
+    """Raise InvalidInput if `text` has a placeholder that only GNU parallel knows, and that names none of `columns`."""
+    known = variables_of(columns)
+    match = next((match for match in _UNSUPPORTED.finditer(text) if match[0] not in known), None)
     if match:
         raise InvalidInput(
             f"{field}: GNU parallel's {shown(match[0])} is not supported; write one of {' '.join(VARIABLES)}, or pass "

@@ -40,7 +40,7 @@ def check_rows(table: Sequence[Mapping[str, str]] | str, key: str) -> None:
 def check_file_placeholders(pattern: str, columns: tuple[str, ...], key: str, *, is_sweep: bool) -> None:
     """Raise InvalidInput for a placeholder in the name of an output file that the group has no value for."""
     if is_sweep:
-        check_supported(pattern, key)
+        check_supported(pattern, key, columns)
     if columns:
         check_columns([pattern], columns, key)
 
@@ -56,7 +56,7 @@ def check_placeholders(group: GroupShape, columns: tuple[str, ...], mounts: Sequ
     replaced = {"command": group.command, "shell": (group.shell,), "uris": group.uris, "cwd": (group.cwd,)}
     for field, texts in replaced.items():
         for text in texts:
-            check_supported(text, f"{where}.{field}")
+            check_supported(text, f"{where}.{field}", columns)
     if columns:
         values = tuple(value for name, value in group.env.items() if name not in (group.hidden_env or ()))
         _check_named_columns(replaced | {"env": values}, columns, where)

@@ -197,9 +197,9 @@ def _is_local(uri: str) -> bool:
 
 def _carried(uris: list[str], items: Sequence[Item], keeps_times: bool) -> dict[str, Any]:
     """Return the keys that hold the local files among `uris`."""
-    for uri in uris if items else ():
-        check_supported(uri, "uris")
     columns = tuple(items[0]) if items and isinstance(items[0], dict) else ()
+    for uri in uris if items else ():
+        check_supported(uri, "uris", columns)
     varying = [uri for uri in uris if items and placeholders_in(uri, columns)]
     files = dict[str, Any]()
     size_bytes = 0

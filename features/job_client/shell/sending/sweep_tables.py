@@ -16,6 +16,7 @@ from mesos_actor.runtime.user_text import name_of, read_argument
 SAMPLED_LINES = 100
 """How many lines of a list of items are compared with a table."""
 _IS_NUMBER = re.compile(r"[-+]?(\d+[.,]?\d*|\.\d+)([eE][-+]?\d+)?").fullmatch
+_IS_YEAR = re.compile(r"(19|20)\d\d").fullmatch
 _HAS_LETTER = re.compile(r"[^\W\d]").search
 _IS_CODE = re.compile(r"^[-\[]|[{=]|://").search
 """Finds what marks options, JSON and URLs, which often have commas."""
@@ -87,18 +88,35 @@ def looks_like_table(lines: Sequence[str], command: Sequence[str]) -> bool:
     if _is_name(first) and all(map(_IS_NUMBER, rest)):
         return True
 
-    splits = [split_header(line) for line in sample]
-    return any(_has_header([split[delimiter] for split in splits]) for delimiter in DELIMITERS)
+    return any(_has_header(_sample_rows(sample, delimiter)) for delimiter in DELIMITERS)
+
+
+def _sample_rows(lines: Sequence[str], delimiter: str) -> list[list[str]]:
+    try:
+        return list(read_cells((f"{line}\n" for line in lines), delimiter, strict=False))
+    except InvalidInput:  # a cell beyond the limit of tables
+        return []
 
 
 def _has_header(rows: list[list[str]]) -> bool:
-    """Whether the first row with several cells has only names, and most of the other rows are as wide."""
-    for place, cells in enumerate(rows[: MAX_TITLE_LINES + 1]):
-        filled = [cell for cell in cells if cell]
-        if len(filled) > 1:
-            alike = sum(len(row) == len(cells) for row in rows[place + 1 :])
-            return all(map(_is_name, filled)) and alike > 0 and 2 * (alike + 1) > len(rows)
-    return False
+    """Whether most rows have the same number of cells, above one, and the first such row seems to name the columns."""
+    [(width, count)] = Counter(map(len, rows)).most_common(1) or [(0, 0)]
+    if width < 2 or count < 2 or 2 * count <= len(rows):
+        return False
+
+    # A spreadsheet pads a title with empty cells.
+    wide = [row for row in rows if len(row) == width and sum(map(bool, row)) > 1]
+    if len(wide) < 2 or rows.index(wide[0]) > MAX_TITLE_LINES:
+        return False
+    header, *others = wide
+    if all(map(_is_name, filter(None, header))):
+        return True
+
+    # Some names are numbers, such as years. The header then differs in kind from all rows in some column.
+    for cell, *column in zip(header, *others, strict=True):
+        if not _IS_NUMBER(cell) and all(map(_IS_NUMBER, column)):
+            return True
+    return _is_name(header[0]) and all(map(_IS_YEAR, header[1:]))
 
 
 def _is_name(cell: str) -> bool:

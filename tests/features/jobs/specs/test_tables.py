@@ -174,6 +174,12 @@ def test_a_table_waits_for_the_end_of_an_upgrade() -> None:
     assert not BatchState(batch()).place(replace(offer(), release=str(THIS.previous)))
 
 
+def test_a_column_may_be_named_by_a_number() -> None:
+    task = {"name": "t", "command": ["echo", "{2023}"], "table": [{"country": "Peru", "2023": "1.5"}]}
+
+    assert batch_spec({"name": "b", "task": [task]}).task[0].command == ("echo", "{2023}")
+
+
 @pytest.mark.parametrize(
     ("text", "is_table"),
     [
@@ -182,6 +188,12 @@ def test_a_table_waits_for_the_end_of_an_upgrade() -> None:
         ("My runs\n,,\nmodel\tdata\nsmall\twiki\nlarge\twiki", True),
         ("rate\n0.1\n1e-3", True),
         ("model\nsmall", True),
+        ("country,2023,2024\nPeru,1.5,2\nChile,3,4", True),
+        ("--lr,--seed\n0.1,7\n0.2,8", True),
+        ("[mm],name\n3,bolt\n4,nut", True),
+        (",0,1\n0,0.5,0.25\n1,0.1,0.2", True),
+        ("Runs,2024\nmodel,rate,seed\nsmall,0.1,7\nlarge,0.2,8", True),
+        ('name,note\na,"one\ntwo\nthree"\nb,"four\nfive\nsix"', True),
         ("0.1,7\n0.2,8", False),
         ("adam,0.1\nsgd,0.2", False),
         ("a.txt\nb, c.txt\nd, e.txt\nf.txt\ng.txt", False),

@@ -7,6 +7,7 @@
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import Literal
 
 from mesos_actor.features.jobs.cron import MAX_QUEUED_RUNS, Cron
 from mesos_actor.features.jobs.cron_owed import OwedTime, has_unlisted_arrears, is_for_schedule, list_arrears
@@ -39,21 +40,21 @@ def cron_faults(cron: Cron, now_s: int) -> Iterator[Fault]:
 
     if cron.problem and any(run.backfill_limit or not cron.is_paused for run in cron.active()):
         yield Fault("run-failed", text=cron.problem[:MAX_ID_CHARS])
-    elif failed := [owed for owed in arrears if owed.state == "failed"]:
-        yield _of_arrears(cron, "run-failed", failed)
+    elif failed := _merge(arrears, "failed", _open_failures(cron, others)):
+        yield _of_times(cron, "run-failed", failed)
     elif forgotten_s := cron.arrears.record.forgotten_until_s:
         stretch = f"from {cron.schedule.text(cron.arrears.forgotten_since_s)} to {cron.schedule.text(forgotten_s)}"
         text = f"too many times {stretch} have failed to list them; run them again, and then give that period up"
         yield Fault("run-failed", text=text)
-    elif failures := _open_failures(cron, others):
-        yield Fault("run-failed", len(failures), failures[-1].framework_id, _describe(cron, failures[-1]))
 
-    if missed := [owed for owed in arrears if owed.state == "missed"]:
-        yield _of_arrears(cron, "given-up", missed)
-    elif misses := _open_misses(cron, others, now_s):
-        period_s = (min(run.scheduled_s for run in misses), max(run.until_s for run in misses))
-        period = tuple(map(cron.schedule.text, period_s))
-        yield Fault("given-up", len(misses), text=_describe(cron, misses[-1]), period=period)
+    if missed := _merge(arrears, "missed", _open_misses(cron, others, now_s)):
+        yield _of_times(cron, "given-up", missed)
+
+
+def _merge(arrears: list[OwedTime], state: Literal["failed", "missed"], others: list[Run]) -> list[OwedTime]:
+    """Return the owed times in this state together with the times of the other runs, in order."""
+    owed = [entry for entry in arrears if entry.state == state]
+    return sorted([*owed, *(OwedTime(run.scheduled_s, state, run) for run in others)], key=lambda entry: entry.time_s)
 
 
 def _describe(cron: Cron, run: Run) -> str:
@@ -61,8 +62,8 @@ def _describe(cron: Cron, run: Run) -> str:
     return f"run {run.number} of {cron.schedule.text(run.scheduled_s)} {verb}{run.outcome}"[:MAX_ID_CHARS]
 
 
-def _of_arrears(cron: Cron, kind: FaultKind, arrears: list[OwedTime]) -> Fault:
-    last = arrears[-1]
+def _of_times(cron: Cron, kind: FaultKind, times: list[OwedTime]) -> Fault:
+    last = times[-1]
     text = f"the run of {cron.schedule.text(last.time_s)} did not finish"
     if last.run is not None:
         text = _describe(cron, last.run)
@@ -70,19 +71,34 @@ def _of_arrears(cron: Cron, kind: FaultKind, arrears: list[OwedTime]) -> Fault:
         text = f"more times are owed than can be listed; {text}"[:MAX_ID_CHARS]
 
     batch_id = last.run.framework_id if last.run else ""
-    period_s = (arrears[0].time_s, _end_of_backfill_s(cron, arrears))
-    return Fault(kind, len(arrears), batch_id, text, tuple(map(cron.schedule.text, period_s)))
+    period = tuple(map(cron.schedule.text, _find_backfill(cron, times)))
+    return Fault(kind, len(times), batch_id, text, period, _find_recurrence(cron, times))
 
 
-def _end_of_backfill_s(cron: Cron, arrears: list[OwedTime]) -> int:
-    """Return the end of the longest backfill from the first of these times that runs only what is owed."""
-    end_s = arrears[0].time_s
-    for time_s in islice(times_within(cron.schedule, end_s, arrears[-1].time_s), MAX_QUEUED_RUNS):
+def _find_backfill(cron: Cron, times: list[OwedTime]) -> tuple[int, ...]:
+    """Return the period of a backfill that makes up for the first of these times, and runs no other; none for failures
+    that are not owed, since those need only their last rerun."""
+    owed_s = [entry.time_s for entry in times if entry.time_s in cron.arrears]
+    if not owed_s:
+        gaps = [entry.run for entry in times if entry.run and entry.state == "missed"]
+        return (times[0].time_s, max(gap.until_s for gap in gaps)) if gaps else ()
+
+    end_s = owed_s[0]
+    for time_s in islice(times_within(cron.schedule, end_s, owed_s[-1]), MAX_QUEUED_RUNS):
         if time_s in cron.arrears:
             end_s = time_s
         elif time_s not in cron.finished:
             break
-    return end_s
+    return owed_s[0], end_s
+
+
+def _find_recurrence(cron: Cron, times: list[OwedTime]) -> str:
+    """Return `Fault.again_since`. An old debt keeps the problem open, and must not hide a new series of failures."""
+    scheduled_s = [entry.time_s for entry in times if entry.run and not entry.run.manual]
+    good_s = cron.finished.last_end_before(scheduled_s[-1]) if scheduled_s else 0
+    if times[0].time_s < good_s and times[0].time_s in cron.arrears:
+        return cron.schedule.text(cron.schedule.next_s(good_s))
+    return ""
 
 
 def _find_overdue_run(cron: Cron, now_s: int) -> Run | None:

@@ -54,6 +54,11 @@ class TimeSet:
             return since_s in self
         return next(self.since(since_s), until_s + 1) <= until_s
 
+    def last_end_before(self, time_s: int) -> int:
+        """Return the end of the last period that ends before this time; 0 if none does."""
+        ends_s = (last_s for known in self.record.schedules for _, last_s in known.periods_s)
+        return max((last_s for last_s in ends_s if last_s < time_s), default=0)
+
     def since(self, since_s: int = 0) -> Iterator[int]:
         """Yield the times from `since_s` on, in order."""
         merged = heapq.merge(*(self._times_of(known, since_s) for known in self.record.schedules))

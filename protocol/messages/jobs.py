@@ -317,6 +317,8 @@ class Fault(Value, frozen=True):
     text: Id[str] = ""
     period: Few[Id[str]] = ()
     """For a cron job, the first and the last time that a backfill would make up for, in ISO 8601."""
+    again_since: Id[str] = ""
+    """For a cron job that still owes an older time: since which time its scheduled runs fail again, after good ones."""
 
 
 class Pending(Value, frozen=True):

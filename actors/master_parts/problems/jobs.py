@@ -383,13 +383,14 @@ def _of_cron_job(problem: partial[Problem], name: str, fault: Fault, number: str
         text += f" The same holds for {counted(fault.count - 1, 'earlier time')}."
 
     backfill = ""
+    times = ["TIME"]
     if fault.period:
         first = fault.period[0]
         last = fault.period[-1]
         times = [first] if first == last else ["--since", first, "--until", last]
         backfill = command("cron", "backfill", number, *times)
 
-    give_up = f"To do without, use `{command('cron', 'give-up', number, 'TIME')}`."
+    give_up = f"To do without, use `{command('cron', 'give-up', number, *times)}`."
     if fault.kind == "held-back":
         kind = "cron-runs-skipped"
         title = f"A run of {name} holds the later runs back"
@@ -413,6 +414,8 @@ def _of_cron_job(problem: partial[Problem], name: str, fault: Fault, number: str
         else:
             remedy = "Correct the cause."
             line = command("cron", "history", number)
+    if fault.again_since:
+        title += f", again since {fault.again_since}"
     return problem(kind=kind, severity="warning", title=title, text=text, remedy=remedy, command=line, task_id="")
 
 

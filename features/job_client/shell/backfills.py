@@ -26,6 +26,10 @@ MAX_REFUSED_LOOKS = 60
 """After so many looks in a row at a job whose run the cluster refuses, a wait ends."""
 MAX_OVERTAKING_RUNS = 5
 """After so many scheduled runs in a row have gone before a backfill, a wait ends."""
+LOOKS_A_STATUS = 30
+"""After so many looks without progress, a wait asks for the cluster's problems."""
+HOPELESS = ("job-unfit", "batch-starved")
+"""The kinds of problem of a batch for which waiting does not help."""
 MAX_NAMED_TIMES = 5
 """The most times that a message names."""
 
@@ -71,7 +75,9 @@ def give_up(
 
     if not answer["given_up"] and answer["owes_more"] == before["owes_more"]:
         history = command("cron", "history", id_number(cron_id))
-        raise InvalidInput(f"{answer['name']} has no queued, failed or missed time then; see: {history}")
+        raise InvalidInput(
+            f"{answer['name']} has no queued or failed time then, and no whole gap of missed ones; see: {history}"
+        )
     return list(answer["given_up"])
 
 
@@ -141,9 +147,9 @@ def await_backfill(cluster: Connection, cron_id: str, backfill: Backfill) -> Bac
             if not left:
                 break
 
-            if cause := standstill.explain(job, open_runs):
+            if cause := standstill.explain(job, open_runs) or standstill.ask_status(cluster, job, open_runs):
                 waiting_times = describe_times([times[time_s] for time_s in sorted(left)])
-                raise MesosActorError(f"{job['name']}: {cause}. Still queued are {waiting_times}")
+                raise MesosActorError(f"{job['name']}: {cause}. Still to run are {waiting_times}")
             waiting.text = f"waiting for the backfill: {len(left):,} of {len(times):,} times are left"
             time.sleep(POLL_INTERVAL_S)
 
@@ -170,13 +176,14 @@ class _Standstill:
         self._newest_run = 0
         self._refusals = 0
         self._overtaking: set[int] = set()
+        self._looks = 0
 
     def explain(self, job: JsonObject, awaited: list[JsonObject]) -> str:
         """Take one more look at the job, and return why the wait is in vain; empty if it is not."""
         if awaited != self._awaited:
             self._awaited = awaited
             self._newest_run = max((run["run"] for run in job["runs"]), default=0)
-            self._refusals = 0
+            self._refusals = self._looks = 0
             self._overtaking = set()
         if any(run["framework_id"] for run in awaited):
             return ""
@@ -195,13 +202,28 @@ class _Standstill:
             return "its scheduled runs leave no gap for a backfill; to run both at once, repeat it with --max-running 2"
         return ""
 
+    def ask_status(self, cluster: Connection, job: JsonObject, awaited: list[JsonObject]) -> str:
+        """Now and then, return the problem for which no awaited run can start; empty if there is none."""
+        self._looks += 1
+        if self._looks % LOOKS_A_STATUS:
+            return ""
+
+        started = {run["framework_id"] for run in awaited if run["framework_id"]}
+        blocking = started or {run["framework_id"] for run in job["runs"] if not run["outcome"]}
+        for problem in cluster.query("problems"):
+            is_unfit = problem["kind"] in HOPELESS and problem["framework_id"] in blocking
+            is_held = problem["kind"] == "cron-runs-skipped" and problem["framework_id"] == job["framework_id"]
+            if is_unfit or (is_held and not started):
+                return f"{problem['title']}; see: {command('status')}"
+        return ""
+
 
 def cancel_backfill(cluster: Connection, cron_id: str) -> int:
     """End the queued and the active runs of all backfills, and return their number. Raises InvalidInput,
     Unavailable."""
     runs = jobs.instruct(cluster, cron_id, instructions.Show())["runs"]
     jobs.instruct(cluster, cron_id, instructions.CancelBackfill())
-    return sum(run["backfill"] and not run["outcome"] for run in runs)
+    return sum(run["backfill"] and run["manual"] and not run["outcome"] for run in runs)
 
 
 def _time_s(text: str) -> int:

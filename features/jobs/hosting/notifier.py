@@ -1,9 +1,9 @@
 """The leader's side of the key `notify`: passes notices to the port `notices`, which sends mail.
 
 A job with the label gets a notice when it ends, when `status` gains a problem of it, and when that problem is over.
-Problems of one kind count as one. The registry has the problems that were told, so that a new leader neither repeats
-them nor forgets their ends. A notice is sent before it is stored: if the leader dies in between, the notice comes
-twice, which is better than silence.
+Problems of one kind count as one, except that each new series of a cron job's failures is told. The registry has
+the problems that were told, so that a new leader neither repeats them nor forgets their ends. A notice is sent before
+it is stored: if the leader dies in between, the notice comes twice, which is better than silence.
 """
 
 from collections import defaultdict
@@ -143,8 +143,8 @@ class Notifier:
         """Tell the new problems of some owners, and return whether none is left."""
         self._hidden.intersection_update(present)
         by_owner = defaultdict[str, list[JobProblem]](list)
-        for job_id, kind in present:
-            if kind not in self._told[job_id] and (job_id, kind) not in self._hidden:
+        for (job_id, kind), problem in present.items():
+            if self._is_news(job_id, problem) and (job_id, kind) not in self._hidden:
                 by_owner[self._cluster.frameworks[job_id].info.principal].append((job_id, kind))
 
         # A mail must say no more than its job's owner may see.
@@ -156,6 +156,14 @@ class Notifier:
                 else:
                     self._hidden.add(key)
         return len(by_owner) <= MAX_OWNERS
+
+    def _is_news(self, job_id: FrameworkId, problem: Problem) -> bool:
+        told = self._told[job_id].get(problem.kind)
+        if told is None:
+            return True
+        progress = self._cluster.frameworks[job_id].progress
+        recurrences = (fault.again_since for fault in progress.faults if fault.again_since) if progress else ()
+        return told != problem.title[:MAX_TITLE_CHARS] and any(since in problem.title for since in recurrences)
 
     def _tell(self, ctx: Context, job_id: FrameworkId, problem: Problem) -> None:
         lines = (problem.text, problem.remedy, problem.command and f"$ {problem.command}")

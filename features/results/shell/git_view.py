@@ -110,15 +110,19 @@ def _comparable(name: str) -> str:
 
 def read_origin(folder: Path) -> tuple[str, str]:
     """Return the address of the remote `origin` of a folder's repository, and the folder's path in that repository.
-    Both are empty if git names no such remote."""
-    if not (shutil.which("git") and GitView(str(folder), "").is_in_repository):
+    Both are empty if there is no such remote. Raises InvalidInput if git cannot tell."""
+    if not GitView(str(folder), "").is_in_repository:
         return "", ""
+    if not shutil.which("git"):
+        raise InvalidInput("git is not installed")
 
     def ask(*arguments: str) -> str:
         # In a hook, git's own variables would make the folder the top of the repository.
         env = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE")}
         command = [*_GIT, "-C", str(folder), *arguments]
         ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, env=env)
+        if ended.returncode > 1:  # 1 says that a setting is absent
+            raise InvalidInput(ended.stderr.decode(errors="replace").strip())
         return _comparable(os.fsdecode(ended.stdout)).removesuffix("\n")
 
     address = ask("config", "--local", "--get", "remote.origin.url")

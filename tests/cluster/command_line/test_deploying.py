@@ -3,6 +3,7 @@
 import re
 import subprocess
 from contextlib import nullcontext
+from pathlib import Path
 
 import pytest
 
@@ -111,6 +112,29 @@ def test_prune_removes_only_what_the_folder_or_a_clone_of_it_has_made(cluster: C
     assert "renamed is not pruned, because ci/jobs/renamed.toml.txt looks like its file" in pruned.err
     assert live_jobs(cluster) == {f"{name}.prod" for name in ("by-hand", "wiki", "search", "moved", "web", "renamed")}
     assert "token" not in str(cluster.rows("frameworks"))
+
+
+def test_prune_refuses_a_repository_that_git_cannot_read(cluster: Cluster) -> None:
+    folder = write_clone(cluster, "shop", "git@example.org:lab/shop.git", "web")
+    cluster.write_file("shop/.git/config", "[broken")
+
+    refused = cluster.cli("apply", folder, "--role", "prod", "--var", "tag=1", "--prune")
+
+    assert refused.status == 2
+    assert "git repository, which cannot be read" in refused.err
+    assert live_jobs(cluster) == set()
+
+
+def test_an_older_file_creates_no_later_service_after_a_newer_one_has_begun(cluster: Cluster) -> None:
+    file = cluster.write_file("both.toml", f"[[service]]\n{idle('db')}[[service]]\n{idle('api')}after = ['db']\n")
+    connection = Connection(cluster.masters, cluster.key_dir)
+    older, newer = (deploy(connection, read_deployment(Path(file), {"tag": "same"}), Options()) for _ in range(2))
+    next(older)
+    next(newer)
+
+    with pytest.raises(MesosActorError, match="Not applied: api"):
+        list(older)
+    assert [applied["change"] for applied in newer] == ["created"]
 
 
 def test_prune_adopts_older_jobs_and_doubts_a_folder_that_names_none_of_its_own(cluster: Cluster) -> None:

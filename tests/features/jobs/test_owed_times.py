@@ -1,6 +1,7 @@
 """The times that a cron job with a queue or a backfill owes, as `status`, the commands and a wait see them."""
 
 import random
+import re
 from types import SimpleNamespace
 
 import msgspec
@@ -109,12 +110,49 @@ def test_more_failures_than_can_be_listed_or_kept_are_still_told(monkeypatch):
 
     instruct(sim, job, "giveup", **last_days(sim, 3))
     sim.run(3)
-    assert "too many times" in rows(sim, "problems")[0]["text"].lower()
+    assert "more times are owed" in rows(sim, "problems")[0]["text"].lower()
 
     instruct(sim, job, "giveup", **last_days(sim, 5))
     sim.run(3)
     assert advice(sim) == {}
     assert not instruct(sim, job)["owes_more"]
+
+
+def test_a_cancelled_backfill_gives_the_times_of_a_suspended_queue_back():
+    sim, job = started(100, overlap="queue")
+    sim.run(170)
+    instruct(sim, job, "suspend")
+    before = owed(sim, job)
+
+    instruct(sim, job, "backfill", since_s=backfills._time_s(before[0][0]), until_s=now_s(sim))
+    instruct(sim, job, "cancelbackfill")
+
+    assert len(before) == 2
+    assert owed(sim, job) == before
+
+
+def test_the_replacement_of_a_run_owes_its_time_under_a_new_schedule():
+    sim, job = started(overlap="queue", task=[{"name": "t", "command": ["true"], "cpus": 999}])
+    sim.run(40)
+    [(time, _)] = owed(sim, job)
+
+    instruct(sim, job, "apply", spec=spec(overlap="queue", schedule="0 0 29 2 *", task=FAILING))
+    sim.run(30)
+
+    assert owed(sim, job) == [(time, "failed")]
+
+
+def test_the_advice_to_give_up_a_gap_works():
+    sim, job = started(starting_deadline="10s")
+    outage(sim, 240)
+    [problem] = rows(sim, "problems")
+    since, until = map(
+        backfills._time_s, re.search(r"give-up 0 --since (\S+) --until ([^`]+)", problem["remedy"]).groups()
+    )
+
+    assert len(instruct(sim, job, "giveup", since_s=since, until_s=until)["given_up"]) == 4
+    sim.run(3)
+    assert advice(sim) == {}
 
 
 @pytest.fixture
@@ -152,6 +190,15 @@ def test_a_wait_ends_if_the_schedule_leaves_no_gap(sim):
 
     assert waited.status == 1
     assert "--max-running 2" in waited.text
+
+
+def test_a_wait_ends_if_a_run_fits_no_host(sim):
+    submit(sim, "cron", spec(schedule=NIGHTLY, role="ads", task=[{"name": "t", "command": ["true"], "cpus": 999}]))
+
+    waited = type_command(sim, "cron backfill c 2001-01-01 --wait")
+
+    assert waited.status == 1
+    assert "mesos-actor status" in waited.text
 
 
 @pytest.mark.parametrize(("when", "status"), [("before", 0), ("during", 1)])

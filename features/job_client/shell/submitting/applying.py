@@ -122,7 +122,8 @@ def deploy(cluster: Connection, deployment: Deployment, options: Options) -> Ite
 
     folder_name = ""
     if deployment.folder and (options.prune or any(step.kind in ("service", "cron") for step in steps)):
-        folder_name = name_folder(deployment.folder)
+        folder_name = name_folder(deployment.folder, must_be_sure=options.prune)
+    if folder_name:
         for source, file in zip(deployment.files, files, strict=True):
             for step in file:
                 step.source = Source(folder_name, as_label(source.path.name))
@@ -171,7 +172,7 @@ def _change(cluster: Connection, files: Sequence[Sequence[Step]], *, waits: bool
             if step is not steps[0]:  # the masters may be restarting, and a half-done deployment should outlast that
                 step.cluster = cluster = cluster.patient()
             step.await_turn()
-            _verify_before(cluster, step, steps, is_first_of_file=step in first_of_files)
+            _verify_before(cluster, step, steps, has_waited=step in first_of_files or bool(step.after))
             yield from step.change() if len(steps) > 1 else _change_alone(step)
             incomplete[left.popleft().name] = step
 
@@ -199,9 +200,9 @@ def _change_alone(step: Step) -> list[Applied]:
                 raise
 
 
-def _verify_before(cluster: Connection, step: Step, steps: Sequence[Step], *, is_first_of_file: bool) -> None:
+def _verify_before(cluster: Connection, step: Step, steps: Sequence[Step], *, has_waited: bool) -> None:
     """Raise Superseded unless the deployment may take this step. The change of an existing job has its own guard."""
-    if step.job is not None or not is_first_of_file:
+    if step.job is not None or not has_waited:
         return
     if step.kind in ("service", "cron") and step.claim is None:
         # A later deployment claims the jobs in their order. Asking them all for each new job would cost the square.

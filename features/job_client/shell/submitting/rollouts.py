@@ -226,7 +226,7 @@ class _Standstill:
         self._blocked_s = 0.0
         self._looked_s = time.monotonic()
 
-    def check(self, row: Mapping[str, Any], problem: str) -> None:
+    def check(self, cluster: Connection, row: Mapping[str, Any], problem: str) -> None:
         update = row["update"]
         now_s = time.monotonic()
         if problem:  # an outage of the masters does not count
@@ -239,8 +239,15 @@ class _Standstill:
 
         # The scheduler's own verdict says more, so it may come first.
         limit = row["spec"]["update"]["start_within"]
-        if self._blocked_s > duration_ms(limit, "start_within") / 1_000 + (0 if update["done"] else PROGRESS_S):
-            raise MesosActorError(f"{problem}; gave up after {limit} (update.start_within)")
+        if self._blocked_s <= duration_ms(limit, "start_within") / 1_000 + (0 if update["done"] else PROGRESS_S):
+            return
+        # An instance that only waits for its turn, or for a host that is starting, is no problem to `status`.
+        if update["missing"] and not any(
+            found["framework_id"] == row["framework_id"] for found in cluster.query("problems")
+        ):
+            self._blocked_s -= PROGRESS_S
+            return
+        raise MesosActorError(f"{problem}; gave up after {limit} (update.start_within)")
 
 
 def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) -> bool:
@@ -277,7 +284,7 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
             if problem != last:
                 last = problem
                 since_s = time.monotonic()
-            standstill.check(row, problem)
+            standstill.check(cluster, row, problem)
             if problem and problem != told and time.monotonic() - since_s > PATIENCE_S:
                 tell(problem)
                 told = problem

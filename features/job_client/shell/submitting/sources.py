@@ -12,16 +12,24 @@ import socket
 from pathlib import Path
 
 from mesos_actor.features.results.shell.git_view import read_origin
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.instructions import MAX_SOURCE_CHARS
 
 _REMOTE = re.compile(r"(?:[\w+]+://)?(?:[^/]*@)?(?P<host>[^/:]{2,})(?::\d+(?=/))?[:/]+(?P<path>[^?#]+?)(?:\.git)?/*")
 """The forms of a remote's address. A login, which may have a token, and the port are no part of the name."""
 
 
-def name_folder(folder: Path) -> str:
-    """Return the name by which the cluster knows a folder."""
+def name_folder(folder: Path, *, must_be_sure: bool) -> str:
+    """Return the name by which the cluster knows a folder. If git cannot read the folder's repository, raise
+    InvalidInput or, without `must_be_sure`, return an empty name: the folder's jobs then keep the one they have."""
     folder = folder.resolve()
-    address, prefix = read_origin(folder)
+    try:
+        address, prefix = read_origin(folder)
+    except InvalidInput as error:
+        if not must_be_sure:
+            return ""
+        raise InvalidInput(f"--prune: {folder} is known by its git repository, which cannot be read: {error}") from None
+
     remote = None if address.startswith((".", "/", "file:")) else _REMOTE.fullmatch(address)
     if remote:
         return as_label(f"{remote['host'].lower()}/{remote['path']}:/{prefix.removesuffix('/')}")

@@ -13,8 +13,8 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.jobs import SendNotice
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.testing import SimCluster, cluster
-from tests.features.jobs.cron_cluster import outage, spec
-from tests.features.jobs.job_cluster import instruct, submit
+from tests.features.jobs.cron_cluster import now_s, outage, spec
+from tests.features.jobs.job_cluster import instruct, rows, submit
 
 NEVER_DUE = "0 0 29 2 *"
 
@@ -133,3 +133,23 @@ def test_a_failed_time_of_a_queue_is_mailed_although_the_next_finishes_at_once(s
     assert subject.endswith("A run of c did not finish")
     assert instruct(sim, job)["owed"][0]["scheduled"] in body
     assert "exited with status 1" in body
+
+
+@pytest.mark.parametrize("overlap", ["skip", "queue"])
+def test_an_old_owed_time_does_not_silence_new_failures(sim, inbox, overlap):
+    good = spec(overlap=overlap, notify="ann", history=2)
+    bad = good | {"task": [{"name": "t", "command": ["false"]}]}
+    sim.run((5 - sim.world.now_us / 1e6) % 60)
+    job = submit(sim, "cron", bad)
+    instruct(sim, job, "backfill", since_s=now_s(sim) - 600, until_s=now_s(sim) - 541)
+    sim.run(30)
+    for series in (1, 2):
+        instruct(sim, job, "apply", spec=good)
+        sim.run(120)
+        assert len(inbox.mails) == series
+
+        instruct(sim, job, "apply", spec=bad)
+        sim.run(300)
+        assert len(inbox.mails) == series + 1
+        assert "again since" in inbox.subjects()[-1]
+        assert instruct(sim, job)["runs"][-1]["scheduled"] in rows(sim, "problems")[0]["text"]

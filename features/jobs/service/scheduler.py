@@ -328,8 +328,20 @@ class Service(BuiltInFramework):
 
     def _place(self, offer: Offer, share: Sequence[Missing], now_us: int) -> list[Launch]:
         if self.state.spec.volumes:
+            share = [self._far_enough(group, offer.agent_id) for group in share]
             return list(self.volumes.place(offer, share))
         return launches(self.state.place(offer, now_us, share))
+
+    def _far_enough(self, group: Missing, agent_id: AgentId) -> Missing:
+        """Leave out the instances whose new volumes would be too near another's. The leader offers a task's place as
+        soon as the task has ended, before this scheduler can say that the instance will come back to its volume."""
+        homes = self.volumes.homes
+        kept = [
+            instance
+            for instance in group.instances
+            if instance.index in homes or self.state.is_far_enough(instance, agent_id, homes)
+        ]
+        return group._replace(instances=kept)
 
     def _volume_refusal(self) -> str:
         """Why the first instance that is held up by its volume waits; empty if none is."""

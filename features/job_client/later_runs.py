@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import batched
 
-from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, SCHEDULED_LABEL, has_ended, kind_of, state_of
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, SCHEDULED_LABEL, has_ended, state_of
 from mesos_actor.protocol.ids import Principal, id_number
 from mesos_actor.protocol.ownership import may_act_for
 lazy from mesos_actor.protocol.rows.jobs import JobStanding
@@ -28,11 +28,6 @@ def _may_follow(later: JobStanding, earlier: JobStanding, owner: Principal | Non
     return is_entitled and id_number(later["framework_id"]) > id_number(earlier["framework_id"])
 
 
-def unfinished_batches(jobs: Iterable[JobStanding]) -> list[JobStanding]:
-    """Return the jobs that a later one may have run again."""
-    return [job for job in jobs if has_ended(job) and kind_of(job) == "batch" and state_of(job) != "finished"]
-
-
 def rerun_filters(unfinished: Sequence[JobStanding]) -> Iterator[dict[str, str]]:
     """Yield the filters that find the ended ones among the later jobs."""
     for ids in batched(sorted(job["framework_id"] for job in unfinished), MAX_IDS, strict=False):
@@ -47,7 +42,7 @@ def find_reruns(unfinished: Sequence[JobStanding], others: Iterable[JobStanding]
     """Return the id of an unfinished batch -> the number of the job among `others` that has run it again: its rerun,
     or a run of its cron job for the same time that has finished or is under way."""
     by_id: dict[str, JobStanding] = {job["framework_id"]: job for job in unfinished}
-    by_time = defaultdict[tuple[str, str], list[JobStanding]](list)
+    by_time: dict[tuple[str, str], list[JobStanding]] = defaultdict(list)
     for job in unfinished:
         if time := _time_of(job):
             by_time[time].append(job)

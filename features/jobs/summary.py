@@ -4,6 +4,7 @@ To a user, every framework is a job, whoever runs its scheduler. Importing this 
 """
 
 import re
+from collections.abc import Iterable
 
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, JobState, state_of_outcome
 lazy from mesos_actor.protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
@@ -64,6 +65,11 @@ def state_of(job: JobStanding) -> JobState:
     if job.get("tasks") or (kind_of(job) == "cron" and job.get("progress", {}).get("running")):
         return "running"
     return "waiting"
+
+
+def unfinished_batches(jobs: Iterable[JobStanding]) -> list[JobStanding]:
+    """Return the jobs that a later one may have run again."""
+    return [job for job in jobs if has_ended(job) and kind_of(job) == "batch" and state_of(job) != "finished"]
 
 
 def outcome_text(job: JobRow) -> str:

@@ -16,6 +16,7 @@ from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.services import SERVICES
 from mesos_actor.features.job_client.shell import job_requests, jobs
 from mesos_actor.features.job_client.shell.admitting import advice
+from mesos_actor.features.job_client.shell.job_requests import JobEnded
 from mesos_actor.features.job_client.shell.submitting.applying import Options, deploy, read_deployment
 from mesos_actor.features.job_client.shell.submitting.rollouts import why_blocked
 from mesos_actor.features.teams.shell.access_warnings import SHARED_USER
@@ -269,7 +270,7 @@ def test_apply_creates_a_service_anew_whose_removal_ends_at_any_step(
         if answers:
             return answers.pop()
         live.clear()
-        raise Unavailable("Job 7 has ended, or is not known")
+        raise JobEnded("Job 7 has ended, or is not known")
 
     monkeypatch.setattr(jobs, "named", lambda *_: live)
     monkeypatch.setattr(jobs, "instruct", instruct)

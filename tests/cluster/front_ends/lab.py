@@ -214,9 +214,10 @@ def _words(trial: Trial, command: str, line: Program, keys: Keys) -> list[str]:
             words += ["--key", f"{key}={_as_toml(value)}"]
         elif value is True or key == "each":
             words.append(option)
+        elif key == "env":  # the option takes its value as typed, and so needs no escape
+            words += [f"--env={name}={item.replace('{{ "{{" }}', '{{')}" for name, item in value.items()]
         elif isinstance(value, dict):
-            separator = "=" if key == "env" else ":"
-            words += [f"{option}={name}{separator}{item}" for name, item in value.items()]
+            words += [f"{option}={name}:{item}" for name, item in value.items()]
         elif isinstance(value, list):
             words += [f"{option}={item}" for item in value]
         else:

@@ -20,9 +20,9 @@ def test_a_locale_that_the_host_lacks_still_has_utf8(name):
 def test_a_host_without_zone_files_still_has_the_users_time(monkeypatch):
     exists = Path.exists
     monkeypatch.setattr(Path, "exists", lambda path: not path.is_relative_to("/usr/share/zoneinfo") and exists(path))
-    submitters_shell._zone_files.cache_clear()
+    submitters_shell.zone_files.cache_clear()
     env = as_at_home({"TZ": "Asia/Tokyo"}, Shell(), "/s")
-    submitters_shell._zone_files.cache_clear()
+    submitters_shell.zone_files.cache_clear()
 
     assert "TZDIR" in env
     assert subprocess.check_output(["/bin/date", "-d", "@0", "+%H"], env=env) == b"09\n"

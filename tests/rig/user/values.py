@@ -188,6 +188,7 @@ WITHOUT_VALUE = {
     "--again --indexes --dry-run": "the repairs and the suggested commands have them",
     "--from-scratch": "no story loses the host of a checkpoint",
     "--json": "it changes only how `submit` prints the number",
+    "--table --lines --var": "the client turns them into the items and texts that the stories have",
     "--notify": "the hosts have no mail server",
 }
 """The options of `run` and `submit` that no value has, with the reason."""

@@ -96,7 +96,7 @@ def test_most_examples_run_the_authors_rule_and_some_steps_follow_an_unreachable
             super().teardown()  # raises for an example that hypothesis has given up
             steps.append(self.seen)
 
-    search(Machine, examples=20)
+    search(Machine, examples=60)  # hypothesis draws from our source's constants, so a small sample varies with any edit
 
     assert sum(map(bool, steps)) >= 0.8 * len(steps)  # hypothesis ends a few examples before their first step
     assert sum(TaskState.UNREACHABLE in states for states in steps) >= len(steps) / 4

@@ -14,7 +14,6 @@ import re
 from collections.abc import Sequence
 lazy import difflib
 
-from mesos_actor.features.job_client.later_runs import is_rerun
 from mesos_actor.features.job_client.shell.finding.lookup import (
     attempts_of,
     distinct,
@@ -39,6 +38,7 @@ from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
+lazy from mesos_actor.features.job_client.later_runs import is_rerun
 lazy from mesos_actor.protocol.rows.hosts import HostRow
 lazy from mesos_actor.protocol.rows.jobs import JobRow
 lazy from mesos_actor.protocol.rows.tasks import TaskRow

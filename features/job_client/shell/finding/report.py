@@ -10,7 +10,6 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.features.job_client.later_runs import MAX_IDS
 from mesos_actor.features.job_client.shell.finding.lookup import (
     attempts_of,
     id_lists,
@@ -36,6 +35,7 @@ from mesos_actor.runtime.chosen_cluster import on_cluster, variables_text
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import SandboxClient
 from mesos_actor.runtime.clients.direct_output import OutputElsewhere, read_direct
+lazy from mesos_actor.features.job_client.later_runs import MAX_IDS
 lazy from mesos_actor.features.job_client.shell.job_requests import instruct
 lazy from mesos_actor.protocol.instructions import Show
 lazy from mesos_actor.protocol.rows.jobs import JobRow

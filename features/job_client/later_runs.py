@@ -6,11 +6,10 @@ from itertools import batched
 
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, SCHEDULED_LABEL, has_ended, state_of
 from mesos_actor.protocol.ids import Principal, id_number
+from mesos_actor.protocol.messages.history import MAX_IDS
 from mesos_actor.protocol.ownership import may_act_for
 lazy from mesos_actor.protocol.rows.jobs import JobStanding
 
-MAX_IDS = 99
-"""The most ids of tasks or jobs in one query to the history."""
 MAX_LATER_JOBS = 200
 """The most jobs that are read with one of the `rerun_filters`. A cron job may have finished any number of runs."""
 

@@ -22,6 +22,8 @@ MAX_ROWS = 2_500
 """The most rows of one history table in one message."""
 MAX_RECORD_BYTES = 2 << 20
 """The largest size of one ended job's record, deflated. A larger job is kept without its definition."""
+MAX_IDS = 99
+"""The most ids of tasks or jobs in one query to the history."""
 ENDED_JOBS = "jobs/ended"
 """The query that lists ended jobs; see features/history/ended_jobs.py."""
 FORGOTTEN_JOBS = "jobs/forgotten"

@@ -29,13 +29,12 @@ from mesos_actor.features.jobs.report.sums import TaskSums
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.summary import has_ended, kind_of, state_of, submitted_kind
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from mesos_actor.protocol.messages.history import QueryHistory
+from mesos_actor.protocol.messages.history import MAX_IDS, QueryHistory
 from mesos_actor.protocol.messages.values import DirectOutput
 from mesos_actor.runtime.chosen_cluster import on_cluster, variables_text
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import SandboxClient
 from mesos_actor.runtime.clients.direct_output import OutputElsewhere, read_direct
-lazy from mesos_actor.features.job_client.later_runs import MAX_IDS
 lazy from mesos_actor.features.job_client.shell.job_requests import instruct
 lazy from mesos_actor.protocol.instructions import Show
 lazy from mesos_actor.protocol.rows.jobs import JobRow

@@ -224,8 +224,9 @@ def _debt_of_instance(vacancies: Vacancies, request: ResourceRequest) -> Debt | 
         return None
 
     patience_s = PATIENCE_S + _backoff_s(facts, request, vacancies.time_s)
-    had = sum(instance.overlaps(last.end_s - 0.001, last.end_s - 0.001) for instance in instances)
-    has = sum(instance.end_s > vacancies.time_s for instance in instances)
+    # During an update, an instance and its successor are two processes with one index.
+    had = len({instance.index for instance in instances if instance.overlaps(last.end_s - 0.001, last.end_s - 0.001)})
+    has = len({instance.index for instance in instances if instance.end_s > vacancies.time_s})
     is_own_loss = last.ended_by not in TAKEN_AWAY and not facts.cordons(last.host, last.start_s, vacancies.time_s)
     versions = facts.service_files(request.job, last.end_s, vacancies.time_s)
     if not file.every_host and any(version.most <= has for version in versions):

@@ -1,7 +1,7 @@
 """The fields that specs share, as users write them: names, roles, texts, durations, and indexes such as `20-29`."""
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Annotated, Any
 lazy import difflib
@@ -58,6 +58,10 @@ Size = Annotated[Amount, msgspec.Meta(title="size")]
 
 MAX_INSTANCES = 1_000_000
 """The most tasks one batch may have."""
+MAX_GROUPS = 100_000
+"""The most task groups a batch may have."""
+MAX_EXPANDED_BYTES = 32 << 20
+"""The most that defaults, variables, local files or items may add to a job. It is twice what the masters accept."""
 MAX_SERVICE_INSTANCES = 100_000
 """The most tasks one service may have."""
 MAX_STEM_CHARS = 48
@@ -172,3 +176,46 @@ def stored_files_in(job: object) -> Iterator[dict[str, Any]]:
 def archives_in(job: object) -> list[str]:
     """Return all that the masters must store for a job: its workdirs and its large files."""
     return [*workdirs_in(job), *(file["stored"] for file in stored_files_in(job))]
+
+
+# -- a batch's size, checked on its unvalidated keys before defaults, files or items multiply them ---------------------
+
+
+def size_of(value: Any) -> int:
+    """Return about the size of parsed keys as JSON."""
+    return len(repr(value))
+
+
+def check_group_count(count: int) -> None:
+    """Raise InvalidInput for a batch with no group, or too many."""
+    if not 1 <= count <= MAX_GROUPS:
+        key = "batch" if count else "task"  # to find the line of a key, a huge file would be parsed again
+        raise InvalidInput(f"{key}: a batch has from 1 to {MAX_GROUPS} groups of tasks, and this batch has {count}")
+
+
+def check_instance_count(count: int) -> None:
+    """Raise InvalidInput if the groups so far have too many instances."""
+    if count > MAX_INSTANCES:
+        raise InvalidInput(
+            f"task: a batch has at most {MAX_INSTANCES} instances, and this batch has {count} or more; split it"
+        )
+
+
+def count_items(group: Any) -> int:
+    """Return the number of items and rows that an unvalidated group lists."""
+    lists = (group.get("each"), group.get("table")) if isinstance(group, Mapping) else ()
+    return sum(len(items) for items in lists if isinstance(items, list))
+
+
+def check_defaults(defaults: Mapping[str, Any], groups: Sequence[Any]) -> None:
+    """Raise InvalidInput if the groups would be too large with the defaults written into them."""
+    tables = [group for group in groups if isinstance(group, dict)]
+    added_bytes = 0
+    for key, value in defaults.items():
+        heirs = sum(key not in table or isinstance(value, dict) for table in tables)
+        added_bytes += heirs * size_of(value)
+        if added_bytes > MAX_EXPANDED_BYTES:
+            raise InvalidInput(
+                f"defaults.{key}: in {heirs:,} groups, the defaults would add more than {MAX_EXPANDED_BYTES >> 20} "
+                "MiB; shorten them, or split the batch"
+            )

@@ -20,12 +20,16 @@ from mesos_actor.features.jobs.specs.fields import (
     MAX_INSTANCES,
     Duration,
     archives_in,
+    check_defaults,
+    check_group_count,
+    check_instance_count,
     check_name,
     check_plain,
     check_priority,
     check_range,
     check_role,
     check_text,
+    count_items,
     nearest,
     parse_indexes,
 )
@@ -34,6 +38,7 @@ from mesos_actor.features.jobs.specs.notify import check_notify, notify_labels
 from mesos_actor.features.jobs.specs.placeholders import (
     ITEM,
     Item,
+    check_filled_size,
     fill,
     fill_uri,
     item_text,
@@ -43,13 +48,6 @@ from mesos_actor.features.jobs.specs.placeholders import (
     variables_of,
 )
 from mesos_actor.features.jobs.specs.sidecars import GroupShape
-from mesos_actor.features.jobs.specs.sizes import (
-    check_defaults,
-    check_filled_size,
-    check_group_count,
-    check_instance_count,
-    count_items,
-)
 from mesos_actor.features.jobs.specs.task_shape import CarriedFile
 from mesos_actor.features.jobs.specs.templates import RESTART
 from mesos_actor.protocol.durations import duration_ms

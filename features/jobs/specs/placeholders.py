@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.specs.fields import nearest
+from mesos_actor.features.jobs.specs.fields import MAX_EXPANDED_BYTES, nearest, size_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Uri
 from mesos_actor.protocol.resources.text import shown
@@ -248,3 +248,10 @@ def _here_document(start: re.Match[str], position: int) -> str:
     closing = re.compile(rf"^\t*{re.escape(start['word'])}$\n?", re.MULTILINE).search(start.string, position)
     end = closing.end() if closing else len(start.string)
     return start.string[position:end]
+
+
+def check_filled_size(texts: Iterable[str], items: Iterable[Item], key: str) -> None:
+    """Raise InvalidInput if one of the items would add too much in place of the placeholders of the texts."""
+    uses = sum(len(ANY_PLACEHOLDER.findall(text)) for text in texts)
+    if uses and uses * max(map(size_of, items), default=0) > MAX_EXPANDED_BYTES:
+        raise InvalidInput(f"{key}: {uses:,} placeholders would make a task too large; use fewer, or shorter items")

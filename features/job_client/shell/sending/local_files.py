@@ -16,15 +16,21 @@ lazy import tempfile
 import msgspec
 
 from mesos_actor.features.job_client.shell.admitting.configuration import with_configuration
-from mesos_actor.features.jobs.specs.fields import check_text
-from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec, with_defaults
-from mesos_actor.features.jobs.specs.placeholders import Item, check_supported, fill, placeholders_in, values_of
-from mesos_actor.features.jobs.specs.sizes import (
+from mesos_actor.features.jobs.specs.fields import (
     MAX_EXPANDED_BYTES,
-    check_filled_size,
     check_instance_count,
+    check_text,
     count_items,
     size_of,
+)
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec, with_defaults
+from mesos_actor.features.jobs.specs.placeholders import (
+    Item,
+    check_filled_size,
+    check_supported,
+    fill,
+    placeholders_in,
+    values_of,
 )
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.progress import tell

@@ -6,8 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import dropwhile
 
-from mesos_actor.features.jobs.specs.fields import MAX_INSTANCES
-from mesos_actor.features.jobs.specs.sizes import MAX_EXPANDED_BYTES
+from mesos_actor.features.jobs.specs.fields import MAX_EXPANDED_BYTES, MAX_INSTANCES
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.runtime.tables import DELIMITERS, MAX_TITLE_LINES, read_cells, split_header

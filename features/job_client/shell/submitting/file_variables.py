@@ -12,8 +12,8 @@ from functools import lru_cache
 from typing import Any
 
 from mesos_actor.features.job_client.shell.admitting.configuration import literal_words, start_of_script
+from mesos_actor.features.jobs.specs.fields import MAX_EXPANDED_BYTES
 from mesos_actor.features.jobs.specs.placeholders import COLUMN, PLACEHOLDER, mark_unquoted
-from mesos_actor.features.jobs.specs.sizes import MAX_EXPANDED_BYTES
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import shown
 

@@ -68,7 +68,10 @@ def read_env_files(paths: Iterable[str]) -> dict[str, str]:
                 raise InvalidInput(f"{where}: write NAME=value, and close each quote")
 
             value = line.value
-            if not _common_value(written, where, line.key).startswith("'"):
+            rest = _common_value(written, where, line.key)
+            if rest[:1].isspace():  # python-dotenv 1.2.1 takes the comment of `NAME= # text` for its value
+                value = ""
+            elif not rest.startswith("'"):
                 value = _expand(value, variables, chars_left, f"{where}: {line.key}")
                 chars_left -= len(value) - len(line.value)
             variables[line.key] = value

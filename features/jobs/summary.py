@@ -7,6 +7,8 @@ import re
 from collections.abc import Iterable
 
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, JobState, state_of_outcome
+lazy from mesos_actor.protocol.ids import Principal, id_number
+lazy from mesos_actor.protocol.ownership import may_act_for
 lazy from mesos_actor.protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
 lazy from mesos_actor.protocol.suggestions import command
 
@@ -65,6 +67,20 @@ def state_of(job: JobStanding) -> JobState:
     if job.get("tasks") or (kind_of(job) == "cron" and job.get("progress", {}).get("running")):
         return "running"
     return "waiting"
+
+
+def is_rerun(later: JobStanding, earlier: JobStanding, owner: Principal | None = None) -> bool:
+    """Whether `later` runs `earlier` again. Any job can have the label, so its number and its owner count too.
+
+    `owner` is that of the first attempt, in case an operator has submitted `earlier`.
+    """
+    return later["labels"].get(AGAIN_LABEL) == earlier["framework_id"] and may_follow(later, earlier, owner)
+
+
+def may_follow(later: JobStanding, earlier: JobStanding, owner: Principal | None = None) -> bool:
+    """Whether `later` is newer than `earlier`, and has an owner who may run that job again."""
+    is_entitled = may_act_for(owner or earlier["principal"], later["principal"])
+    return is_entitled and id_number(later["framework_id"]) > id_number(earlier["framework_id"])
 
 
 def unfinished_batches(jobs: Iterable[JobStanding]) -> list[JobStanding]:

@@ -15,8 +15,8 @@ from mesos_actor.actors.master_parts.access.visibility import restricted_agent
 from mesos_actor.actors.master_parts.inspection.queries import held_by
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.features.history.job_filter import MAX_VALUES
-from mesos_actor.features.job_client.later_runs import MAX_LATER_JOBS, find_reruns, rerun_filters
 from mesos_actor.features.jobs import summary as jobs
+from mesos_actor.features.jobs.selection import MAX_LATER_JOBS, find_reruns, rerun_filters
 from mesos_actor.features.jobs.summary import unfinished_batches
 from mesos_actor.features.page.filters import MAX_WORDS, has_words, matching_tasks, parse_job_filter, state_of
 from mesos_actor.features.page.lookups import FAILURES, is_named, mirror_job, tasks_of

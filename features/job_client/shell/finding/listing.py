@@ -4,10 +4,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from mesos_actor.features.job_client.shell.finding.lookup import distinct, id_lists, read_ended_jobs
-from mesos_actor.features.jobs.selection import JobSelection
+from mesos_actor.features.jobs.selection import MAX_LATER_JOBS, JobSelection, find_reruns, rerun_filters
 from mesos_actor.features.jobs.summary import has_ended, unfinished_batches
 from mesos_actor.runtime.client import Client
-lazy from mesos_actor.features.job_client.later_runs import MAX_LATER_JOBS, find_reruns, rerun_filters
 lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 
@@ -42,9 +41,6 @@ async def list_jobs(client: Client, selection: JobSelection, most_ended: int) ->
 
 async def _find_reruns(client: Client, ended: Sequence[JobRow], live: Sequence[JobRow]) -> dict[str, int]:
     unfinished = unfinished_batches(ended)
-    if not unfinished:
-        return {}
-
     others = list(live)
     for match in rerun_filters(unfinished):
         others += await read_ended_jobs(client, match, MAX_LATER_JOBS)

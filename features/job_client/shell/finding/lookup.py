@@ -7,7 +7,7 @@ from typing import Any, Literal, overload
 import msgspec
 
 from mesos_actor.features.jobs.report.interruptions import interruptions_note
-from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of, state_of
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, is_rerun, kind_of, state_of
 from mesos_actor.protocol.errors import InvalidInput, NotFound, Unanswered, Unavailable
 from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, MAX_IDS, QueryHistory
@@ -15,7 +15,6 @@ from mesos_actor.protocol.messages.questions import MAX_PAGE, OperationResult, Q
 from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.runtime.client import Client, new_id, read_pages
 from mesos_actor.runtime.progress import activity, tell_once
-lazy from mesos_actor.features.job_client.later_runs import is_rerun
 lazy from mesos_actor.features.jobs.hosting.log import JobLog
 lazy from mesos_actor.features.jobs.hosting.submission import SUBMISSION, Submission, read_state
 lazy from mesos_actor.protocol.messages.jobs import JobPage, ReadJob

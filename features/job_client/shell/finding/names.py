@@ -31,14 +31,21 @@ from mesos_actor.features.job_client.shell.finding.tasks import (
     task_from_history,
     tasks_of,
 )
-from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, has_ended, instance_of, kind_of, state_of
+from mesos_actor.features.jobs.summary import (
+    AGAIN_LABEL,
+    CRON_LABEL,
+    has_ended,
+    instance_of,
+    is_rerun,
+    kind_of,
+    state_of,
+)
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import id_number, plain_name, qualified_name
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
-lazy from mesos_actor.features.job_client.later_runs import is_rerun
 lazy from mesos_actor.protocol.rows.hosts import HostRow
 lazy from mesos_actor.protocol.rows.jobs import JobRow
 lazy from mesos_actor.protocol.rows.tasks import TaskRow

@@ -31,6 +31,8 @@ RESTORE_ADVICE = (
     "mesos-actor release --restored"
 )
 """The advice about a job that a restore holds. The text follows "The job is"."""
+HOPELESS = ("job-unfit", "batch-starved")
+"""The kinds of problem of a batch for which waiting does not help."""
 START_TIMEOUT_S = 30.0
 """How long a command waits for a scheduler that the cluster is starting."""
 _TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")

@@ -8,6 +8,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.jobs.summary import HOPELESS
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import id_number
@@ -28,8 +29,6 @@ MAX_OVERTAKING_RUNS = 5
 """After so many scheduled runs in a row have gone before a backfill, a wait ends."""
 LOOKS_A_STATUS = 30
 """After so many looks without progress, a wait asks for the cluster's problems."""
-HOPELESS = ("job-unfit", "batch-starved")
-"""The kinds of problem of a batch for which waiting does not help."""
 MAX_NAMED_TIMES = 5
 """The most times that a message names."""
 
@@ -90,7 +89,10 @@ def read_owed(job: Mapping[str, Any]) -> list[JsonObject]:
 
 def describe_times(times: Sequence[str], *, is_complete: bool = True) -> str:
     """Return `2 times: FIRST, SECOND`. Of many times, only the first and the last are named."""
-    count = f"{'' if is_complete else 'at least '}{len(times):,} time{'' if len(times) == 1 else 's'}"
+    count = "1 time" if len(times) == 1 else f"{len(times):,} times"
+    if not is_complete:
+        count = f"at least {count}"
+
     named = times if len(times) <= MAX_NAMED_TIMES else [*times[: MAX_NAMED_TIMES - 1], "...", times[-1]]
     return f"{count}: {', '.join(named)}"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor import Jobs
-from mesos_actor.features.job_client.shell.submitting import applying
+from mesos_actor.features.job_client.shell.submitting import applying, batch_step
 from mesos_actor.features.job_client.shell.submitting.applying import Options, deploy, read_deployment
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.access import PutSecret, SecretValue
@@ -239,6 +239,14 @@ def test_one_file_stops_only_for_another_definition(cluster, monkeypatch, is_new
     with nullcontext() if rival == "mine" else pytest.raises(MesosActorError, match="since this deployment's plan"):
         client.apply(file, variables={"tag": "mine"})
     assert f"# {rival}" in cluster.ok("show", "0", "--definition")
+
+
+def test_a_wait_for_a_batch_that_fits_no_host_ends(cluster: Cluster, monkeypatch) -> None:
+    monkeypatch.setattr(batch_step, "LOOKS_A_STATUS", 2)
+    client = Jobs(cluster.masters, key_dir=cluster.key_dir)
+
+    with pytest.raises(MesosActorError, match="The batch stays in the queue"):
+        client.apply({"name": "big", "task": [{"name": "t", "shell": "true", "cpus": 999}]}, wait=True)
 
 
 def test_a_wait_for_instances_that_find_no_host_ends(cluster: Cluster) -> None:

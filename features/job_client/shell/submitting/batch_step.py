@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import count
 
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.submitting.batches import draft_of_source, start_batch
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.job_client.shell.submitting.steps import Step, Survey, services_named_in
-from mesos_actor.features.jobs.summary import kind_of, state_of
+from mesos_actor.features.jobs.summary import HOPELESS, kind_of, state_of
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.suggestions import command
@@ -15,6 +16,9 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity, tell
 lazy from mesos_actor.features.job_client.shell.waiting import first_look, wait_for_jobs, when_over
 lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
+
+LOOKS_A_STATUS = 300
+"""After so many looks at a batch, about five minutes, a deployment asks whether the batch can ever start."""
 
 
 class BatchStep(Step):
@@ -74,7 +78,17 @@ class BatchStep(Step):
         self.cluster = self.cluster.patient()
         with activity(f"waiting for the batch {self.name} ({id_number(framework_id)})"):
             job = self.cluster.ask(partial(when_over, framework_id=framework_id, limit_s=0))
-            [end] = wait_for_jobs(self.cluster, [self.cluster.ask(partial(first_look, job=job))])
+            awaited = self.cluster.ask(partial(first_look, job=job))
+            [end] = wait_for_jobs(self.cluster, [awaited], on_progress=partial(self._fail_if_hopeless, count(1)))
         if not end.has_all_output and framework_id == self._started_id:
             raise MesosActorError(f"a part of the output of the batch {self.name} could not be brought here")
         return end.job
+
+    def _fail_if_hopeless(self, looks: Iterator[int], job: JobRow, _others: int) -> None:
+        if next(looks) % LOOKS_A_STATUS:
+            return
+        for problem in self.cluster.query("problems"):
+            if problem["kind"] in HOPELESS and problem["framework_id"] == job["framework_id"]:
+                raise MesosActorError(
+                    f"{problem['title']}. The batch stays in the queue; see: {command('why', job['number'])}"
+                )
